@@ -164,7 +164,7 @@ def large_status():
             "requests": ["even out the brokers", "decommission broker 7"], "remaining_moves": 50_500, "remaining_bytes": 5.5e13, "duration_ms": 55_000_000,
             "deviation_percent": 100, "tolerance_percent": 5, "throttles": {"196": 2e8}, "drained": [], "brokers": brokers, "warnings": ["An operator has set a throttle."],
             "running": {"items": moves, "total": 500}, "planned": {"items": moves, "total": 50_000}, "blocked": {"items": blocked, "total": 30},
-            "gaps": [{"code": "unavailable", "message": "Broker 12 has not returned its sizes."}]}
+            "omissions": [{"code": "unavailable", "message": "Broker 12 has not returned its sizes."}]}
 
 
 def test_large_stuck_and_unavailable(shop):

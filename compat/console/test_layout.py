@@ -45,7 +45,7 @@ def test_chart_of_latencies(visitor):
     """The last sample is at a full minute, where the time axis has a label."""
     times = [str(1_800_000_000_000 - 10_000 * age) for age in range(30, -1, -1)]
     series = [{"metric": "node_produce_p99_ms", "broker": 1, "values": [1500] * len(times)}]
-    visitor.page.route("**/api/v1/history?*", lambda request: request.fulfill(json={"times_ms": times, "series": series, "gaps": []}))
+    visitor.page.route("**/api/v1/history?*", lambda request: request.fulfill(json={"times_ms": times, "series": series, "omissions": []}))
     visitor.context.add_init_script(RECORD_LABELS)
     visitor.open()
     expect(visitor.main.locator(".legend").last).to_contain_text("1.5 s")

@@ -16,6 +16,7 @@ const MESSAGE_BYTES_MAX: usize = 16 << 10;
 
 /// Kind of an error. `docs/console-api.md` describes each.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema), schemars(rename = "ErrorCode"))]
 #[serde(rename_all = "snake_case")]
 pub enum Code {
     InvalidRequest,
@@ -38,12 +39,14 @@ pub enum Code {
 }
 
 #[derive(Clone, Debug, Serialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
 pub struct Error {
     pub code: Code,
     /// Complete sentences, which the page shows unchanged.
     #[serde(serialize_with = "shortened")]
     pub message: String,
     #[serde(serialize_with = "by_name")]
+    #[cfg_attr(test, schemars(with = "Option<String>"))]
     pub kafka_error: Option<ErrorCode>,
     pub retry_after_s: Option<u32>,
 }
@@ -191,13 +194,15 @@ pub fn sentence(text: &str) -> String {
     format!("{first}{}.", characters.as_str())
 }
 
+#[derive(Serialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
+pub struct ErrorBody<'a> {
+    error: &'a Error,
+}
+
 impl IntoResponse for Error {
     fn into_response(self) -> Response {
-        #[derive(Serialize)]
-        struct Body<'a> {
-            error: &'a Error,
-        }
-        let mut response = json::response(&Body { error: &self });
+        let mut response = json::response(&ErrorBody { error: &self });
         *response.status_mut() = self.status();
         if let Some(delay_s) = self.retry_after_s {
             response

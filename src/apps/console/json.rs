@@ -23,9 +23,18 @@ pub fn to_vec(value: &impl Serialize) -> serde_json::Result<Vec<u8>> {
 ///
 /// A first pass measures the text. A buffer that grows would leave its smaller copies in the allocator, outside the budget.
 pub fn to_reserved(account: &Account, value: &impl Serialize, suffix: &[u8]) -> Result<Bytes, Error> {
+    write_reserved(account, suffix, &|output| {
+        value.serialize(&mut Serializer::with_formatter(output, QuoteLongs::default()))
+    })
+}
+
+fn write_reserved(
+    account: &Account,
+    suffix: &[u8],
+    serialize: &dyn Fn(&mut Output) -> serde_json::Result<()>,
+) -> Result<Bytes, Error> {
     let write = |output: &mut Output| {
-        let written = value.serialize(&mut Serializer::with_formatter(output, QuoteLongs::default()));
-        written.map_err(|error| {
+        serialize(output).map_err(|error| {
             tracing::error!(%error, "failed to serialize a response of the console");
             Error::internal()
         })
@@ -63,14 +72,17 @@ impl io::Write for Output {
 
 /// Returns a response that counts towards the budget until it is sent.
 pub fn reserved_response(account: &Account, value: &impl Serialize) -> Result<Response, Error> {
-    let bytes = to_reserved(account, value, b"")?;
-    Ok(([(header::CONTENT_TYPE, "application/json")], bytes).into_response())
+    to_reserved(account, value, b"").map(with_content_type)
+}
+
+fn with_content_type(bytes: Bytes) -> Response {
+    ([(header::CONTENT_TYPE, "application/json")], bytes).into_response()
 }
 
 /// Returns a response whose size no client can choose.
 pub fn response(value: &impl Serialize) -> Response {
     match to_vec(value) {
-        Ok(bytes) => ([(header::CONTENT_TYPE, "application/json")], bytes).into_response(),
+        Ok(bytes) => with_content_type(bytes.into()),
         Err(error) => {
             tracing::error!(%error, "failed to serialize a response of the console");
             StatusCode::INTERNAL_SERVER_ERROR.into_response()
@@ -103,6 +115,7 @@ impl Formatter for QuoteLongs {
 
 /// A 64-bit value in a request. It must be a string, because a number may already have been rounded.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[cfg_attr(test, derive(schemars::JsonSchema), schemars(description = ""))]
 pub struct Long(pub i64);
 
 impl<'de> Deserialize<'de> for Long {

@@ -38,7 +38,6 @@ use ottla_peers::PeerSettings;
 use ottla_wire::service::Service;
 
 pub use probes::{NodeState, NodeStatus, Probes};
-pub use router::openapi;
 pub use server::Console;
 
 /// Data sources of the console: the node, the other brokers, the client listeners and the log cleaner.

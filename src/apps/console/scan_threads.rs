@@ -4,22 +4,34 @@
 //! turns. A scan that waits for a broker occupies no thread, and the threads that serve Kafka
 //! clients do none of the work. The handlers of routes run in the same way, with permits of their own.
 
+use std::any::Any;
 use std::sync::Arc;
 use std::task::{Context, Poll, Wake, Waker};
 use std::thread::available_parallelism;
 
-use futures::StreamExt;
 use futures::future::BoxFuture;
 use futures::stream::unfold;
+use futures::{StreamExt, TryFutureExt};
 use tokio::sync::{Notify, mpsc};
 use tokio::task::JoinSet;
 
 use crate::blocking_permits::BlockingPermits;
 use crate::budget::Owner;
 use crate::error::Error;
-use crate::router::{Item, Items};
+use crate::router::{Item, ItemStream};
 
 const THREADS_MAX: usize = 2;
+
+/// The result of work on another thread. Without its type, the channels and futures that carry it are compiled once.
+pub type AnyValue = Box<dyn Any + Send>;
+
+/// Restores the type of a result.
+pub fn downcast<T: 'static>(result: Result<AnyValue, Error>) -> Result<T, Error> {
+    match result?.downcast() {
+        Ok(value) => Ok(*value),
+        Err(_) => Err(Error::internal()),
+    }
+}
 
 #[derive(Clone)]
 pub struct ScanThreads(Arc<BlockingPermits>);
@@ -50,15 +62,15 @@ impl ScanThreads {
         owner: &Owner,
         scan: impl Future<Output = Result<T, Error>> + Send + 'static,
     ) -> Result<T, Error> {
-        self.run_boxed(owner, Box::pin(scan)).await
+        let scan = Box::pin(scan.map_ok(|value| Box::new(value) as AnyValue));
+        downcast(self.run_boxed(owner, scan).await)
     }
 
-    /// Compiled once for each type of result, and not for each route.
-    async fn run_boxed<T: Send + 'static>(
+    async fn run_boxed(
         &self,
         owner: &Owner,
-        mut scan: BoxFuture<'static, Result<T, Error>>,
-    ) -> Result<T, Error> {
+        mut scan: BoxFuture<'static, Result<AnyValue, Error>>,
+    ) -> Result<AnyValue, Error> {
         let woken = Arc::new(Woken::default());
         loop {
             let waker = Waker::from(woken.clone());
@@ -81,12 +93,21 @@ impl ScanThreads {
         owner: Owner,
         capacity: usize,
         scan: impl FnOnce(mpsc::Sender<Item>) -> F,
-    ) -> Items
+    ) -> ItemStream
     where
         F: Future<Output = Result<(), Error>> + Send + 'static,
     {
         let (sender, receiver) = mpsc::channel(capacity);
-        let (threads, scan, mut task) = (self.clone(), scan(sender), JoinSet::new());
+        self.stream_boxed(owner, Box::pin(scan(sender)), receiver)
+    }
+
+    fn stream_boxed(
+        &self,
+        owner: Owner,
+        scan: BoxFuture<'static, Result<(), Error>>,
+        receiver: mpsc::Receiver<Item>,
+    ) -> ItemStream {
+        let (threads, mut task) = (self.clone(), JoinSet::new());
         // A stream is not polled while its browser does not read. Without a task, the scan could keep a permit meanwhile.
         task.spawn(async move { threads.run(&owner, scan).await });
         let items = unfold((receiver, task), |(mut receiver, mut task)| async move {

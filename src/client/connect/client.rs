@@ -34,6 +34,7 @@ pub struct Connect {
 
 /// An operation on a connector. Connect applies most of them after it has responded.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Deserialize)]
+#[cfg_attr(feature = "json-schema", derive(schemars::JsonSchema))]
 #[serde(rename_all = "snake_case")]
 pub enum Action {
     Pause,

@@ -39,6 +39,7 @@ pub struct Connector {
 
 /// Direction in which a connector copies records.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "json-schema", derive(schemars::JsonSchema))]
 #[serde(rename_all = "lowercase")]
 pub enum ConnectorType {
     Source,
@@ -51,6 +52,11 @@ pub enum ConnectorType {
 
 /// State of a connector or task.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(
+    feature = "json-schema",
+    derive(schemars::JsonSchema),
+    schemars(rename = "ConnectorState")
+)]
 #[serde(rename_all(serialize = "lowercase", deserialize = "UPPERCASE"))]
 pub enum State {
     Unassigned,

@@ -10,6 +10,7 @@ use crate::secrets::Secrets;
 
 /// A plugin that is installed on the worker.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "json-schema", derive(schemars::JsonSchema))]
 pub struct Plugin {
     pub class: String,
     /// `source`, `sink`, `converter`, `header_converter`, `transformation` or `predicate`.
@@ -20,6 +21,11 @@ pub struct Plugin {
 
 /// Definition of a setting of a plugin.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(
+    feature = "json-schema",
+    derive(schemars::JsonSchema),
+    schemars(rename = "PluginSetting")
+)]
 pub struct Definition {
     pub name: String,
     /// Kafka's name of the type, such as `STRING`, `INT`, `LIST` or `PASSWORD`.

@@ -7,6 +7,11 @@ const CAUSES_MAX: usize = 32;
 
 /// One exception of a stack trace.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize)]
+#[cfg_attr(
+    feature = "json-schema",
+    derive(schemars::JsonSchema),
+    schemars(rename = "TraceCause")
+)]
 pub struct Cause {
     /// Class of the exception, or `None` if the text does not start with a class name.
     pub exception: Option<String>,

@@ -21,6 +21,7 @@ macro_rules! named_codes {
     }) => {
         $(#[$doc])*
         #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+        #[cfg_attr(feature = "json-schema", derive(schemars::JsonSchema))]
         #[serde(rename_all = "snake_case")]
         #[repr(i8)]
         pub enum $type {
@@ -168,6 +169,7 @@ impl ResourceType {
 
 /// Resources of one type, selected by name.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+#[cfg_attr(feature = "json-schema", derive(schemars::JsonSchema))]
 #[serde(deny_unknown_fields)]
 pub struct ResourcePattern {
     pub resource_type: ResourceType,

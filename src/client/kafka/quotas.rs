@@ -11,6 +11,7 @@ use serde::{Deserialize, Serialize};
 use crate::{Client, ClientError, check, text};
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+#[cfg_attr(feature = "json-schema", derive(schemars::JsonSchema))]
 #[serde(rename_all = "snake_case")]
 pub enum QuotaEntityKind {
     User,
@@ -30,6 +31,7 @@ pub enum QuotaMatch {
 }
 
 #[derive(Clone, Debug, PartialEq, Serialize)]
+#[cfg_attr(feature = "json-schema", derive(schemars::JsonSchema))]
 pub struct Quota {
     pub entity: QuotaEntity,
     /// Limits by their names, such as `producer_byte_rate`.

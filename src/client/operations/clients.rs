@@ -40,6 +40,7 @@ pub struct ClusterActivity {
 }
 
 #[derive(Debug, Serialize)]
+#[cfg_attr(feature = "json-schema", derive(schemars::JsonSchema))]
 pub struct ApplicationWithHints {
     #[serde(flatten)]
     pub application: Application,
@@ -48,6 +49,7 @@ pub struct ApplicationWithHints {
 
 /// A refusal, merged over the brokers on which it occurred.
 #[derive(Debug, Serialize)]
+#[cfg_attr(feature = "json-schema", derive(schemars::JsonSchema))]
 pub struct BrokerRefusal {
     #[serde(flatten)]
     pub refusal: Refusal,

@@ -10,6 +10,7 @@ use crate::OperationError;
 
 /// A voter or an observer, and how far it has replicated the metadata log.
 #[derive(Debug, Serialize)]
+#[cfg_attr(feature = "json-schema", derive(schemars::JsonSchema))]
 pub struct QuorumMember {
     pub id: i32,
     /// `leader`, `voter` or `observer`.
@@ -23,6 +24,7 @@ pub struct QuorumMember {
 
 /// The finalized level of a feature, and the levels that the responding node supports.
 #[derive(Debug, Serialize)]
+#[cfg_attr(feature = "json-schema", derive(schemars::JsonSchema))]
 pub struct Feature {
     pub name: String,
     pub level: i16,

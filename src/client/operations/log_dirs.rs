@@ -19,6 +19,7 @@ const HISTORY_WAIT_MAX: Duration = Duration::from_secs(3);
 const FORECAST_MAX_MS: f64 = 365.0 * 86_400_000.0;
 
 #[derive(Debug, Serialize)]
+#[cfg_attr(feature = "json-schema", derive(schemars::JsonSchema))]
 pub struct Directory {
     pub broker: i32,
     pub path: String,
@@ -56,6 +57,7 @@ pub struct Replica {
 
 /// Sums over all replicas of a topic.
 #[derive(Debug, Default, Serialize)]
+#[cfg_attr(feature = "json-schema", derive(schemars::JsonSchema))]
 pub struct TopicUsage {
     pub topic: String,
     pub replicas: usize,

@@ -19,6 +19,7 @@ pub struct Move {
 }
 
 #[derive(Debug, Serialize)]
+#[cfg_attr(feature = "json-schema", derive(schemars::JsonSchema))]
 pub struct Moving {
     pub topic: String,
     pub partition: i32,

@@ -129,6 +129,7 @@ impl From<SchemaResponse> for StoredSchema {
 
 /// Reference from a schema to a version of another subject.
 #[derive(Clone, Debug, PartialEq, Eq, Deserialize, Serialize)]
+#[cfg_attr(feature = "json-schema", derive(schemars::JsonSchema))]
 pub struct Reference {
     /// Name in the referring schema: an Avro type, an imported Protobuf file, or the URL of a `$ref`.
     #[serde(default)]

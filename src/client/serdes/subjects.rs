@@ -17,6 +17,7 @@ pub struct SubjectVersion {
 
 /// The rule by which the registry accepts new versions of a subject.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize)]
+#[cfg_attr(feature = "json-schema", derive(schemars::JsonSchema))]
 pub struct Compatibility {
     /// For example `BACKWARD` or `FULL_TRANSITIVE`. `None` if the registry does not report a level.
     pub level: Option<String>,

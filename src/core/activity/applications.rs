@@ -16,6 +16,7 @@ const UUID_BYTES: usize = 36;
 /// All connections with the same principal and the same client id, apart from a trailing number or UUID. Counts start at
 /// `first_seen_ms`.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
+#[cfg_attr(feature = "json-schema", derive(schemars::JsonSchema))]
 #[serde(default)]
 pub struct Application {
     /// Authenticated by the broker. `None` for the sum of the principals that did not fit into the table.
@@ -51,6 +52,7 @@ pub struct Application {
 
 /// One client of an application.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+#[cfg_attr(feature = "json-schema", derive(schemars::JsonSchema))]
 pub struct Instance {
     /// The client id with its trailing number or UUID.
     pub client_id: String,
@@ -63,6 +65,7 @@ pub struct Instance {
 /// Writes of an application to a topic. Rates cover the last one to two minutes. Settings are those of the latest minute
 /// with writes.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
+#[cfg_attr(feature = "json-schema", derive(schemars::JsonSchema))]
 #[serde(default)]
 pub struct Writes {
     /// `None` for the sum of the topics that do not exist or did not fit into the table.
@@ -90,6 +93,7 @@ pub struct Writes {
 
 /// Reads of an application from a topic. The rate covers the last one to two minutes.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
+#[cfg_attr(feature = "json-schema", derive(schemars::JsonSchema))]
 #[serde(default)]
 pub struct Reads {
     /// `None` for the sum of the topics that do not exist or did not fit into the table.

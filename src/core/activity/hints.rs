@@ -13,6 +13,7 @@ const REBALANCE_WINDOW_MINUTES: i64 = 10;
 
 /// A problem of an application.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize)]
+#[cfg_attr(feature = "json-schema", derive(schemars::JsonSchema))]
 pub struct Hint {
     pub kind: HintKind,
     /// The figures that show the problem, as a phrase such as `acks=1 on topic orders with 3 replicas`.
@@ -22,6 +23,7 @@ pub struct Hint {
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize)]
+#[cfg_attr(feature = "json-schema", derive(schemars::JsonSchema))]
 #[serde(rename_all = "snake_case")]
 pub enum HintKind {
     WeakAcks,

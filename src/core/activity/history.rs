@@ -31,6 +31,7 @@ pub enum Subject {
 
 /// The quantity of a series. A counter is the amount during a step, a gauge is the last value of the step.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+#[cfg_attr(feature = "json-schema", derive(schemars::JsonSchema))]
 #[serde(rename_all = "snake_case")]
 pub enum Metric {
     /// Requests of clients.
@@ -59,6 +60,7 @@ pub enum Metric {
 
 /// Time range of a series, which also determines its step.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "json-schema", derive(schemars::JsonSchema))]
 #[serde(rename_all = "snake_case")]
 pub enum Range {
     /// 360 steps of 10 seconds.

@@ -11,6 +11,7 @@ const GROUP_REBALANCES_MAX: usize = 10;
 
 /// The start of a rebalance.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "json-schema", derive(schemars::JsonSchema))]
 pub struct Rebalance {
     pub group: String,
     pub time_ms: i64,

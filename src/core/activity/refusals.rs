@@ -13,6 +13,11 @@ const REFUSALS_MAX: usize = 1_000;
 
 /// Reason for a refusal.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
+#[cfg_attr(
+    feature = "json-schema",
+    derive(schemars::JsonSchema),
+    schemars(rename = "RefusalCause")
+)]
 #[serde(tag = "kind", rename_all = "snake_case")]
 pub enum Cause {
     Tls {
@@ -49,6 +54,7 @@ pub enum Cause {
 
 /// The client whose connection or request was refused.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
+#[cfg_attr(feature = "json-schema", derive(schemars::JsonSchema))]
 pub struct RefusedClient {
     pub host: IpAddr,
     pub listener: String,
@@ -60,6 +66,7 @@ pub struct RefusedClient {
 
 /// All refusals of a client with the same cause.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "json-schema", derive(schemars::JsonSchema))]
 pub struct Refusal {
     pub client: RefusedClient,
     pub cause: Cause,

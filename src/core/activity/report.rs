@@ -91,6 +91,7 @@ pub struct BalancerActivity {
 
 /// A certificate in the key store of a listener.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "json-schema", derive(schemars::JsonSchema))]
 pub struct Certificate {
     pub listener: String,
     pub subject: String,
@@ -99,6 +100,7 @@ pub struct Certificate {
 
 /// Resource type of an ACL.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
+#[cfg_attr(feature = "json-schema", derive(schemars::JsonSchema))]
 #[serde(rename_all = "snake_case")]
 pub enum ResourceKind {
     Topic,

@@ -53,6 +53,7 @@ const DELTA: u64 = 1;
 
 /// The latest metrics of one client instance. The client reports them, so they prove nothing.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
+#[cfg_attr(feature = "json-schema", derive(schemars::JsonSchema))]
 #[serde(default)]
 pub struct Telemetry {
     /// The client instance id of KIP-714.

@@ -36,6 +36,7 @@ pub struct Plan {
 }
 
 #[derive(Clone, Debug, PartialEq, Eq, Serialize)]
+#[cfg_attr(feature = "json-schema", derive(schemars::JsonSchema))]
 pub struct Move {
     pub topic: String,
     pub partition: i32,
@@ -50,6 +51,11 @@ pub struct Move {
 
 /// Why a partition moves, in descending order of priority.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize)]
+#[cfg_attr(
+    feature = "json-schema",
+    derive(schemars::JsonSchema),
+    schemars(rename = "MoveCause")
+)]
 #[serde(rename_all = "kebab-case")]
 pub enum Cause {
     Repair,
@@ -62,6 +68,7 @@ pub enum Cause {
 }
 
 #[derive(Clone, Debug, PartialEq, Eq, Serialize)]
+#[cfg_attr(feature = "json-schema", derive(schemars::JsonSchema))]
 pub struct RunningMove {
     pub topic: String,
     pub partition: i32,
@@ -112,6 +119,7 @@ pub enum Reason {
 
 /// Load of a broker before and after a plan.
 #[derive(Clone, Debug, Default, PartialEq, Serialize)]
+#[cfg_attr(feature = "json-schema", derive(schemars::JsonSchema))]
 pub struct BrokerBalance {
     pub broker: i32,
     pub rack: Option<String>,
@@ -124,6 +132,7 @@ pub struct BrokerBalance {
 }
 
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize)]
+#[cfg_attr(feature = "json-schema", derive(schemars::JsonSchema))]
 #[serde(rename_all = "kebab-case")]
 pub enum BrokerState {
     #[default]
@@ -137,6 +146,7 @@ pub enum BrokerState {
 }
 
 #[derive(Clone, Copy, Debug, Default, PartialEq, Serialize)]
+#[cfg_attr(feature = "json-schema", derive(schemars::JsonSchema))]
 pub struct Load {
     pub replicas: u64,
     pub leaders: u64,

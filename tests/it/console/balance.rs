@@ -110,7 +110,7 @@ fn a_broker_is_filled_and_another_one_is_removed() {
     }
     let idle = cluster.wait_until_idle();
     assert_eq!(
-        json!([idle["driver"], idle["gaps"], replicas(&idle, "after")]),
+        json!([idle["driver"], idle["omissions"], replicas(&idle, "after")]),
         json!([2, [], [6, 6, 0]])
     );
     assert!(idle["deviation_percent"].as_f64() > Some(5.0), "{idle}");

@@ -112,7 +112,7 @@ fn clients_of_other_brokers_are_listed_without_hidden_topics() {
     };
     let found = get("clients?filter=invoices");
     assert_eq!(
-        (column(&found["items"], "client_id"), &found["gaps"]),
+        (column(&found["items"], "client_id"), &found["omissions"]),
         (vec!["billing"], &json!([]))
     );
     assert_eq!(get("clients?filter=secret")["total"], 0);
@@ -197,7 +197,7 @@ fn without_client_data_a_topic_shows_its_producer_ids() {
     let found = page.get("topic/producers?topic=orders").json();
     assert_eq!(column(&found["producer_ids"], "producer_id"), ["17"]);
     assert_eq!(
-        (column(&found["gaps"], "code"), &found["producers"]),
+        (column(&found["omissions"], "code"), &found["producers"]),
         (vec!["forbidden"], &json!([]))
     );
 }
@@ -283,7 +283,7 @@ fn a_topic_is_not_unused_because_the_table_of_clients_is_full() {
     assert_eq!(
         json!([
             unused["total"],
-            unused["gaps"][0]["broker"],
+            unused["omissions"][0]["broker"],
             topics["items"][0]["name"],
             topics["items"][0]["producers"]
         ]),

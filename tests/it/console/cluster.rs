@@ -155,8 +155,12 @@ fn check_fenced_broker_is_explained(page: &mut Browser) {
     );
     assert_eq!(page.get("cluster/settings?broker=4").error(), "503 unavailable");
     for path in ["clients", "history?metrics=node_requests"] {
-        let gaps = &page.get(path).json()["gaps"];
-        assert_eq!(json!([gaps[0]["broker"], gaps[1]]), json!([4, null]), "{path}");
+        let omissions = &page.get(path).json()["omissions"];
+        assert_eq!(
+            json!([omissions[0]["broker"], omissions[1]]),
+            json!([4, null]),
+            "{path}"
+        );
     }
 }
 
@@ -314,7 +318,7 @@ fn check_transactions_are_aborted(mut page: Browser) {
     );
     assert_eq!(
         page.get("cluster/transactions/hanging").json(),
-        json!({"transactions": [], "gaps": []})
+        json!({"transactions": [], "omissions": []})
     );
     let open = page.get("cluster/transactions").json();
     assert_eq!(
@@ -356,7 +360,7 @@ fn hanging_transactions_need_read_on_their_topic() {
         json!([
             found["transactions"][0]["topic"],
             found["transactions"][1],
-            found["gaps"]
+            found["omissions"]
         ]),
         json!(["readable", null, []])
     );

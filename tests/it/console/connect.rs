@@ -243,7 +243,7 @@ fn services_that_hang_delay_no_other_page() {
         let found = page.get("search?q=retention").json();
         assert!(found["items"][0].is_object());
         assert_eq!(
-            found["gaps"][0]["message"],
+            found["omissions"][0]["message"],
             "Connect cluster main has not responded yet."
         );
     }

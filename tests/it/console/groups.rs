@@ -89,7 +89,7 @@ fn groups_are_listed_with_their_lag_and_counted_for_their_topics() {
             group["diagnosis"]["verdict"],
             group["expires_in_ms"],
             partition["first_unread"],
-            shown["gaps"]
+            shown["omissions"]
         ]),
         json!(["no_members", "0", "1", []])
     );
@@ -237,7 +237,7 @@ fn the_groups_of_a_failed_coordinator_are_reported_as_missing() {
     brokers[1].close();
     let list = page.get("groups").json();
     assert_eq!(
-        json!([list["total"], list["gaps"][0]["subject"]]),
+        json!([list["total"], list["omissions"][0]["subject"]]),
         json!([1, "groups"]),
         "{list}"
     );

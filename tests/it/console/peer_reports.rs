@@ -154,10 +154,10 @@ fn a_restarting_connector_is_listed_without_topic_tracking() {
     let mut page = Browser::open(&node);
     let listed = super::connect::connectors(&mut page);
     assert_eq!(listed["items"][0]["state"], "restarting");
-    let gap = listed["gaps"][0].to_string();
+    let omission = listed["omissions"][0].to_string();
     assert!(
-        gap.contains("topic.tracking.enable") && !gap.contains("username"),
-        "{gap}"
+        omission.contains("topic.tracking.enable") && !omission.contains("username"),
+        "{omission}"
     );
     let found = page.get("search?q=db").body;
     assert!(

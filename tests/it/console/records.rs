@@ -161,7 +161,7 @@ fn a_search_covers_other_brokers_names_missing_ones_and_obeys_the_quota() {
     leader.close();
     let (found, progress) = search(&page, &json!({"topic": "t"}));
     assert!(found.is_empty() && progress["is_complete"] == false);
-    assert_eq!(progress["gaps"][0]["partitions"], 1, "{progress}");
+    assert_eq!(progress["omissions"][0]["partitions"], 1, "{progress}");
 }
 
 #[test]

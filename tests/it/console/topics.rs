@@ -38,7 +38,7 @@ fn lists_are_filtered_sorted_and_paged() {
     }
     let first = page.get("topics?limit=1").json();
     assert_eq!(
-        json!([first["total"], first["items"][0]["records"], first["gaps"]]),
+        json!([first["total"], first["items"][0]["records"], first["omissions"]]),
         json!([3, "3", []])
     );
     assert_eq!(page.get("topics?sort=colour").error(), "400 invalid_request");
@@ -138,7 +138,11 @@ fn figures_come_from_other_brokers_and_are_unknown_without_them() {
     let shown = page.get("topic?topic=far").json();
     let partition = &shown["partitions"][0];
     assert_eq!(
-        json!([partition["start_offset"], partition["end_offset"], shown["gaps"]]),
+        json!([
+            partition["start_offset"],
+            partition["end_offset"],
+            shown["omissions"]
+        ]),
         json!(["2", "3", []])
     );
     assert!(partition["size_bytes"].is_string());
@@ -155,13 +159,17 @@ fn figures_come_from_other_brokers_and_are_unknown_without_them() {
     let listed = page.get("topics").json();
     let row = &listed["items"][0];
     assert_eq!(
-        json!([row["records"], row["size_bytes"], listed["gaps"][0]["partitions"]]),
+        json!([
+            row["records"],
+            row["size_bytes"],
+            listed["omissions"][0]["partitions"]
+        ]),
         json!([null, null, 1])
     );
 }
 
 #[test]
-fn a_gap_names_the_permission_that_the_node_lacks() {
+fn an_omission_names_the_permission_that_the_node_lacks() {
     const SUPER: (&str, &str) = ("super.users", "User:ANONYMOUS;User:console");
     let at = free_address();
     let _controller = controller_with(&at, "controller", &[AUTHORIZER, SUPER]);
@@ -183,13 +191,16 @@ fn a_gap_names_the_permission_that_the_node_lacks() {
     wait_until_led(&[&own], &topic, 3, &[3]);
     let shown = Browser::open(&own).get("topic?topic=far").json();
     for (index, permission) in [(0_usize, "Describe on cluster"), (1, "Describe on topic")] {
-        let gap = &shown["gaps"][index];
+        let omission = &shown["omissions"][index];
         assert_eq!(
-            json!([gap["broker"], gap["code"]]),
+            json!([omission["broker"], omission["code"]]),
             json!([3, "node_forbidden"]),
             "{shown}"
         );
-        assert!(gap["message"].as_str().unwrap().contains(permission), "{gap}");
+        assert!(
+            omission["message"].as_str().unwrap().contains(permission),
+            "{omission}"
+        );
     }
 }
 

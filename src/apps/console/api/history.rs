@@ -1,6 +1,5 @@
 //! Time series of the last hour or day, from the history of all brokers.
 
-use axum::http::Method;
 use ottla_activity::{Metric, Query, Range, SAMPLE_INTERVAL_MS, Series, SeriesName, Subject};
 use ottla_api::authorizer::Operation::Describe;
 use ottla_api::authorizer::Resource;
@@ -10,7 +9,7 @@ use serde::de::value::{Error as ValueError, StrDeserializer};
 use serde::{Deserialize, Serialize};
 
 use crate::error::Error;
-use crate::router::{Access, Call, Gap, Route};
+use crate::router::{Access, Call, Omission, Route};
 
 const METRICS_MAX: usize = 8;
 /// Number of steps in a day, the longer of the two ranges.
@@ -21,10 +20,11 @@ pub fn routes() -> Vec<Route> {
         .and(Access::filtered_by(Describe, Resource::Topic))
         .and(Access::filtered_by(Describe, Resource::Group));
     let summary = "Return time series of the cluster, a topic or a group";
-    vec![Route::json(Method::GET, "history", summary, access, history)]
+    vec![Route::get("history", summary, access, history)]
 }
 
 #[derive(Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
 struct HistoryQuery {
     /// Names of metrics, separated by commas.
     metrics: String,
@@ -36,15 +36,17 @@ struct HistoryQuery {
 }
 
 #[derive(Serialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
 struct History {
     /// Start of each step.
     times_ms: Vec<i64>,
     step_ms: i64,
     series: Vec<Line>,
-    gaps: Vec<Gap>,
+    omissions: Vec<Omission>,
 }
 
 #[derive(Serialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema), schemars(rename = "HistoryLine"))]
 struct Line {
     metric: Metric,
     /// `None` for the combination of all brokers.
@@ -59,10 +61,10 @@ async fn history(call: Call, query: HistoryQuery) -> Result<History, Error> {
         range: query.range,
         ..Query::default()
     };
-    let (mut activity, mut gaps) = call.activity(&call.client().await?, &wanted).await?;
+    let (mut activity, mut omissions) = call.activity(&call.client().await?, &wanted).await?;
     if let Some(id) = query.broker {
         activity.brokers.retain(|broker| broker.broker == id);
-        gaps.retain(|gap| gap.broker == Some(id));
+        omissions.retain(|omission| omission.broker == Some(id));
     }
     let found: Vec<_> = wanted
         .series
@@ -96,7 +98,7 @@ async fn history(call: Call, query: HistoryQuery) -> Result<History, Error> {
         series: lines.collect(),
         times_ms,
         step_ms,
-        gaps,
+        omissions,
     })
 }
 

@@ -1,6 +1,5 @@
 //! The brokers and the quorum according to the metadata of this node. A dedicated controller serves them too.
 
-use axum::http::Method;
 use ottla_api::authorizer::{Operation, Resource};
 use ottla_config::Address;
 use serde::Serialize;
@@ -10,22 +9,18 @@ use crate::router::{Access, Call, NoInput, Route};
 
 pub fn routes() -> Vec<Route> {
     let access = Access::filtered_by(Operation::Describe, Resource::Cluster).also_on_controllers();
-    vec![Route::json(
-        Method::GET,
-        "node",
-        "List the brokers and the voters",
-        access,
-        get,
-    )]
+    vec![Route::get("node", "List the brokers and the voters", access, get)]
 }
 
 #[derive(Serialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
 struct Nodes {
     brokers: Vec<Broker>,
     quorum: Option<Quorum>,
 }
 
 #[derive(Serialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema), schemars(inline))]
 struct Broker {
     id: i32,
     rack: Option<String>,
@@ -35,6 +30,7 @@ struct Broker {
 }
 
 #[derive(Serialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema), schemars(inline))]
 struct Quorum {
     leader_id: Option<i32>,
     voters: Vec<i32>,

@@ -3,7 +3,7 @@
 use serde::{Deserialize, Serialize};
 
 use crate::json::Long;
-use crate::router::Gap;
+use crate::router::Omission;
 
 const LIMIT_DEFAULT: usize = 50;
 const LIMIT_MAX: usize = 1000;
@@ -11,6 +11,7 @@ const LIMIT_MAX: usize = 1000;
 /// Query parameters of a list whose columns are the enum `C`. A route with more parameters includes them with
 /// `#[serde(flatten)]`.
 #[derive(Clone, Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
 pub struct Paging<C> {
     #[serde(default)]
     filter: String,
@@ -22,6 +23,7 @@ pub struct Paging<C> {
 }
 
 #[derive(Clone, Copy, Default, Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
 #[serde(rename_all = "snake_case")]
 enum Order {
     #[default]
@@ -45,12 +47,13 @@ impl SortKey {
 }
 
 #[derive(Serialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema), schemars(inline))]
 pub struct Page<R> {
     pub items: Vec<R>,
     /// Number of rows in all pages.
     pub total: usize,
     pub offset: usize,
-    pub gaps: Vec<Gap>,
+    pub omissions: Vec<Omission>,
 }
 
 impl<C: Copy + Default> Paging<C> {
@@ -65,23 +68,43 @@ impl<C: Copy + Default> Paging<C> {
 
     /// Sorts the rows and returns the requested page. Rows without a key come last, and equal rows keep their order.
     pub fn page<R>(&self, rows: Vec<R>, key: impl Fn(&R) -> Option<SortKey>) -> Page<R> {
-        let mut keyed: Vec<(Option<SortKey>, R)> = rows.into_iter().map(|row| (key(&row), row)).collect();
-        keyed.sort_by(|(a, _), (b, _)| match (a, b, self.order) {
-            (Some(a), Some(b), Order::Asc) => a.cmp(b),
-            (Some(a), Some(b), Order::Desc) => b.cmp(a),
-            _ => a.is_none().cmp(&b.is_none()),
-        });
+        let mut keys = Vec::with_capacity(rows.len());
+        let mut remaining = Vec::with_capacity(rows.len());
+        for row in rows {
+            keys.push(key(&row));
+            remaining.push(Some(row));
+        }
         let count = |value: Long| usize::try_from(value.0).unwrap_or(0);
-        let (total, offset) = (keyed.len(), self.offset.map_or(0, count));
+        let (total, offset) = (keys.len(), self.offset.map_or(0, count));
         let limit = self.limit.map_or(LIMIT_DEFAULT, count).min(LIMIT_MAX);
-        let rows = keyed.into_iter().skip(offset).take(limit);
+        let mut items = Vec::new();
+        for index in sorted_indexes(&keys, self.order)
+            .into_iter()
+            .skip(offset)
+            .take(limit)
+        {
+            if let Some(row) = remaining[index].take() {
+                items.push(row);
+            }
+        }
         Page {
-            items: rows.map(|(_, row)| row).collect(),
+            items,
             total,
             offset,
-            gaps: Vec::new(),
+            omissions: Vec::new(),
         }
     }
+}
+
+/// Sorts indexes instead of rows, so that the sort is compiled once for all lists.
+fn sorted_indexes(keys: &[Option<SortKey>], order: Order) -> Vec<usize> {
+    let mut indexes: Vec<usize> = (0..keys.len()).collect();
+    indexes.sort_by(|&a, &b| match (&keys[a], &keys[b], order) {
+        (Some(a), Some(b), Order::Asc) => a.cmp(b),
+        (Some(a), Some(b), Order::Desc) => b.cmp(a),
+        (a, b, _) => a.is_none().cmp(&b.is_none()),
+    });
+    indexes
 }
 
 #[cfg(test)]

@@ -1,4 +1,4 @@
-//! Offsets and sizes of partitions, from their leaders. A leader that fails causes a gap, and its figures are unknown.
+//! Offsets and sizes of partitions, from their leaders. A leader that fails causes an omission, and its figures are unknown.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -10,13 +10,13 @@ use ottla_client::{ApiError, Client, Isolation, OffsetSpec};
 use ottla_metadata::image::Topic;
 
 use crate::error::{Code, Error};
-use crate::router::{Call, Gap};
+use crate::router::{Call, Omission};
 
 /// One figure for each partition.
 #[derive(Default)]
 pub struct Figures {
     known: BTreeMap<TopicPartition, i64>,
-    pub gaps: Vec<Gap>,
+    pub omissions: Vec<Omission>,
 }
 
 impl Figures {
@@ -39,7 +39,7 @@ impl Figures {
 pub struct OffsetRanges {
     pub start: Figures,
     pub end: Figures,
-    pub gaps: Vec<Gap>,
+    pub omissions: Vec<Omission>,
 }
 
 impl OffsetRanges {
@@ -50,9 +50,17 @@ impl OffsetRanges {
             offsets(call, client, topics, OffsetSpec::Latest),
         );
         // Usually both lookups fail for the same reason.
-        let failed = if end.gaps.is_empty() { &mut start } else { &mut end };
-        let gaps = std::mem::take(&mut failed.gaps);
-        Self { start, end, gaps }
+        let failed = if end.omissions.is_empty() {
+            &mut start
+        } else {
+            &mut end
+        };
+        let omissions = std::mem::take(&mut failed.omissions);
+        Self {
+            start,
+            end,
+            omissions,
+        }
     }
 
     /// Returns an upper bound, because compacted records and transaction markers also have offsets.
@@ -78,25 +86,30 @@ fn leaders(topics: &[Arc<Topic>]) -> BTreeMap<TopicPartition, Option<i32>> {
     leaders
 }
 
-/// Returns a gap if partitions of an internal topic have no leader, and therefore no coordinator.
-pub fn offline_coordinators(call: &Call, topic: &str, subject: &'static str, message: &str) -> Option<Gap> {
+/// Returns an omission if partitions of an internal topic have no leader, and therefore no coordinator.
+pub fn offline_coordinators(
+    call: &Call,
+    topic: &str,
+    subject: &'static str,
+    message: &str,
+) -> Option<Omission> {
     let image = call.ctx.image();
     let partitions = image.topics.by_name(topic)?.partitions.values();
     let count = partitions.filter(|partition| !partition.has_leader()).count();
-    (count > 0).then(|| call.gap(subject, None, Some(count), Error::new(Code::Unavailable, message)))
+    (count > 0).then(|| call.omission(subject, None, Some(count), Error::new(Code::Unavailable, message)))
 }
 
-fn offline_gap(
+fn offline_omission(
     call: &Call,
     subject: &'static str,
     leaders: &BTreeMap<TopicPartition, Option<i32>>,
-) -> Option<Gap> {
+) -> Option<Omission> {
     let count = leaders.values().filter(|leader| leader.is_none()).count();
     let error = Error::new(
         Code::Unavailable,
         format!("The {subject} of partitions without a leader are unknown."),
     );
-    (count > 0).then(|| call.gap(subject, None, Some(count), error))
+    (count > 0).then(|| call.omission(subject, None, Some(count), error))
 }
 
 /// Looks up one offset of each partition. The user must have Describe on the topics.
@@ -123,10 +136,12 @@ pub async fn offsets(call: &Call, client: &Client, topics: &[Arc<Topic>], spec: 
     }
     for (leader, (count, error)) in failures {
         figures
-            .gaps
-            .push(call.gap("offsets", leader, Some(count), error.into()));
+            .omissions
+            .push(call.omission("offsets", leader, Some(count), error.into()));
     }
-    figures.gaps.extend(offline_gap(call, "offsets", &leaders));
+    figures
+        .omissions
+        .extend(offline_omission(call, "offsets", &leaders));
     figures
 }
 
@@ -138,7 +153,7 @@ pub async fn sizes(call: &Call, client: &Client, topics: &[Arc<Topic>]) -> Figur
             Code::Forbidden,
             "Sizes need the permission Describe on the cluster.",
         );
-        figures.gaps.push(call.gap("sizes", None, None, error));
+        figures.omissions.push(call.omission("sizes", None, None, error));
         return figures;
     }
     let leaders = leaders(topics);
@@ -151,8 +166,8 @@ pub async fn sizes(call: &Call, client: &Client, topics: &[Arc<Topic>]) -> Figur
             Err(error) => {
                 let count = leaders.values().filter(|leader| **leader == Some(broker)).count();
                 figures
-                    .gaps
-                    .push(call.gap("sizes", Some(broker), Some(count), error.into()));
+                    .omissions
+                    .push(call.omission("sizes", Some(broker), Some(count), error.into()));
                 continue;
             }
         };
@@ -166,6 +181,8 @@ pub async fn sizes(call: &Call, client: &Client, topics: &[Arc<Topic>]) -> Figur
             }
         }
     }
-    figures.gaps.extend(offline_gap(call, "sizes", &leaders));
+    figures
+        .omissions
+        .extend(offline_omission(call, "sizes", &leaders));
     figures
 }

@@ -3,7 +3,6 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use axum::http::Method;
 use ottla_api::authorizer::{Operation, Resource};
 use ottla_api::configs::effective;
 use ottla_client::count;
@@ -15,9 +14,9 @@ use serde::{Deserialize, Serialize};
 use super::access;
 use super::clients::client_names;
 use super::connect::visible_connectors;
-use super::groups::listing_gaps;
+use super::groups::listing_omissions;
 use crate::error::Error;
-use crate::router::{Access, Call, Gap, Route};
+use crate::router::{Access, Call, Omission, Route};
 
 const MATCHES_MAX: usize = 20;
 /// The search runs for each keystroke, so it omits the groups of a slower broker.
@@ -27,8 +26,7 @@ pub fn routes() -> Vec<Route> {
     let access = Access::filtered_by(Operation::Describe, Resource::Topic)
         .and(Access::filtered_by(Operation::Describe, Resource::Group))
         .and(Access::filtered_by(Operation::Describe, Resource::Cluster));
-    vec![Route::json(
-        Method::GET,
+    vec![Route::get(
         "search",
         "Find topics, groups, clients and settings by name",
         access,
@@ -37,18 +35,21 @@ pub fn routes() -> Vec<Route> {
 }
 
 #[derive(Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
 struct SearchQuery {
     #[serde(default)]
     q: String,
 }
 
 #[derive(Serialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
 struct Matches {
     items: Vec<Match>,
-    gaps: Vec<Gap>,
+    omissions: Vec<Omission>,
 }
 
 #[derive(Serialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
 struct Match {
     kind: Kind,
     name: String,
@@ -57,6 +58,7 @@ struct Match {
 
 /// Among equally good matches, the earlier kind comes first.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema), schemars(rename = "MatchKind"))]
 #[serde(rename_all = "snake_case")]
 enum Kind {
     Topic,
@@ -73,16 +75,16 @@ enum Kind {
 async fn search(call: Call, query: SearchQuery) -> Result<Matches, Error> {
     let text = query.q.trim().to_lowercase();
     let client = call.client().await?;
-    let ((clients, client_gaps), connectors, (groups, failed_brokers)) = tokio::join!(
+    let ((clients, client_omissions), connectors, (groups, failed_brokers)) = tokio::join!(
         client_names(&call, &client),
         visible_connectors(&call),
         list_responding(&client, GROUPS_WAIT_MAX)
     );
-    let (connectors, mut gaps) = connectors?;
+    let (connectors, mut omissions) = connectors?;
     // The search does not need the topics of connectors.
-    gaps.retain(|gap| gap.subject != "topics");
-    gaps.extend(listing_gaps(&call, &failed_brokers));
-    gaps.extend(client_gaps);
+    omissions.retain(|omission| omission.subject != "topics");
+    omissions.extend(listing_omissions(&call, &failed_brokers));
+    omissions.extend(client_omissions);
     let clients = clients.into_iter().map(|(principal, client_id)| Match {
         kind: Kind::Client,
         name: client_id,
@@ -100,7 +102,7 @@ async fn search(call: Call, query: SearchQuery) -> Result<Matches, Error> {
     let items = call
         .blocking(move |call| find(call, &text, groups, found))
         .await?;
-    Ok(Matches { items, gaps })
+    Ok(Matches { items, omissions })
 }
 
 /// Adds to `matches`, and returns the best ones. `text` is in lower case.

@@ -28,6 +28,7 @@ pub fn routes() -> Vec<Route> {
 }
 
 #[derive(Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
 #[serde(deny_unknown_fields)]
 struct Create {
     topic: String,
@@ -108,6 +109,7 @@ impl Change for Create {
 }
 
 #[derive(Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
 #[serde(deny_unknown_fields)]
 struct Delete {
     topic: String,
@@ -172,6 +174,7 @@ impl Change for Delete {
 }
 
 #[derive(Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
 #[serde(deny_unknown_fields)]
 struct AddPartitions {
     topic: String,
@@ -230,6 +233,7 @@ impl Change for AddPartitions {
 }
 
 #[derive(Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
 #[serde(deny_unknown_fields)]
 struct Trim {
     topic: String,
@@ -239,6 +243,7 @@ struct Trim {
 }
 
 #[derive(Clone, Copy, Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
 #[serde(rename_all = "snake_case")]
 enum Before {
     Offset(Long),
@@ -367,6 +372,7 @@ impl Change for Trim {
 }
 
 #[derive(Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
 #[serde(deny_unknown_fields)]
 struct EditSettings {
     topic: String,

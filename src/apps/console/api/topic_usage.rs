@@ -9,12 +9,13 @@ use ottla_metadata::image::Topic;
 use serde::Serialize;
 
 use super::groups::visible_groups;
-use crate::router::{Call, Gap};
+use crate::router::{Call, Omission};
 
 /// An application counts as a producer for this long after its last write.
 const PRODUCER_IDLE_MS: i64 = 600_000;
 
 #[derive(Clone, Copy, Default, Serialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
 pub struct Writes {
     pub records_per_second: Option<f64>,
     pub bytes_per_second: Option<f64>,
@@ -23,6 +24,7 @@ pub struct Writes {
 }
 
 #[derive(Clone, Default, Serialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
 pub struct Reads {
     /// Number of groups that the user may describe.
     pub groups: Option<usize>,
@@ -38,16 +40,20 @@ type ByTopic<T> = HashMap<Arc<str>, T>;
 pub struct Usage {
     writes: ByTopic<Writes>,
     reads: ByTopic<Reads>,
-    pub gaps: Vec<Gap>,
+    pub omissions: Vec<Omission>,
 }
 
 impl Usage {
     /// The route must declare Describe on groups, topics and the cluster. The user must have it on these topics.
     pub async fn of(call: &Call, client: &Client, topics: &[Arc<Topic>]) -> Self {
-        let ((writes, mut gaps), (reads, group_gaps)) =
+        let ((writes, mut omissions), (reads, group_omissions)) =
             tokio::join!(writes(call, client, topics), reads(call, client, topics));
-        gaps.extend(group_gaps);
-        Self { writes, reads, gaps }
+        omissions.extend(group_omissions);
+        Self {
+            writes,
+            reads,
+            omissions,
+        }
     }
 
     pub fn writes(&self, topic: &Topic) -> Writes {
@@ -60,12 +66,12 @@ impl Usage {
 }
 
 /// Omits the topics that have a leader without a complete report, and those whose producers may not have fit into a table.
-async fn writes(call: &Call, client: &Client, topics: &[Arc<Topic>]) -> (ByTopic<Writes>, Vec<Gap>) {
+async fn writes(call: &Call, client: &Client, topics: &[Arc<Topic>]) -> (ByTopic<Writes>, Vec<Omission>) {
     let query = Query {
         applications: true,
         ..Query::default()
     };
-    let (activity, gaps) = call.activity_or_gap(client, &query, "rates").await;
+    let (activity, omissions) = call.activity_or_omission(client, &query, "rates").await;
     let complete = activity.brokers.iter().filter(|broker| !broker.is_truncated);
     let complete: HashSet<i32> = complete.map(|broker| broker.broker).collect();
     let is_known = |topic: &&Arc<Topic>| {
@@ -101,11 +107,11 @@ async fn writes(call: &Call, client: &Client, topics: &[Arc<Topic>]) -> (ByTopic
     if activity.brokers.iter().any(|broker| broker.has_overflowed) {
         by_topic.retain(|_, usage| usage.producers != Some(0));
     }
-    (by_topic, gaps)
+    (by_topic, omissions)
 }
 
 /// Omits all topics if groups may be missing.
-async fn reads(call: &Call, client: &Client, topics: &[Arc<Topic>]) -> (ByTopic<Reads>, Vec<Gap>) {
+async fn reads(call: &Call, client: &Client, topics: &[Arc<Topic>]) -> (ByTopic<Reads>, Vec<Omission>) {
     let without_groups = Reads {
         groups: Some(0),
         ..Reads::default()
@@ -116,9 +122,9 @@ async fn reads(call: &Call, client: &Client, topics: &[Arc<Topic>]) -> (ByTopic<
         .collect();
     let is_listed = |topic: &str| by_topic.contains_key(topic);
     let views = match visible_groups(call, client, &|_| true, Some(&is_listed)).await {
-        Ok((overview, gaps)) if gaps.is_empty() => overview.groups,
-        Ok((_, gaps)) => return (ByTopic::new(), gaps),
-        Err(error) => return (ByTopic::new(), vec![call.gap("groups", None, None, error)]),
+        Ok((overview, omissions)) if omissions.is_empty() => overview.groups,
+        Ok((_, omissions)) => return (ByTopic::new(), omissions),
+        Err(error) => return (ByTopic::new(), vec![call.omission("groups", None, None, error)]),
     };
     let mut with_unknown_lag = HashSet::new();
     for view in &views {

@@ -24,7 +24,7 @@ use super::paging::{Page, Paging, SortKey};
 use super::partition_figures::{Figures, OffsetRanges, offsets, sizes};
 use super::topic_usage::{Reads, Usage, Writes};
 use crate::error::{Code, Error};
-use crate::router::{Access, Call, Gap, Item, Items, Route};
+use crate::router::{Access, Call, Encode, Item, Items, Omission, Route};
 
 const WATCH_INTERVAL: Duration = Duration::from_secs(1);
 const OPERATIONS: [(Operation, &str); 7] = [
@@ -43,16 +43,14 @@ pub fn routes() -> Vec<Route> {
         .and(Access::filtered_by(Describe, Resource::Group))
         .and(columns());
     vec![
-        Route::json(Method::GET, "topics", "List topics", listing, list),
-        Route::json(
-            Method::GET,
+        Route::get("topics", "List topics", listing, list),
+        Route::get(
             "topic",
             "Describe a topic and its partitions",
             requires(Describe).and(columns()),
             get,
         ),
-        Route::json(
-            Method::GET,
+        Route::get(
             "topic/settings",
             "List the settings of a topic",
             requires(DescribeConfigs),
@@ -69,12 +67,13 @@ pub fn routes() -> Vec<Route> {
 }
 
 /// Permissions for the size and the retention in a [`Summary`].
-fn columns<I>() -> Access<I> {
+fn columns<I: 'static>() -> Access<I> {
     Access::filtered_by(Describe, Resource::Cluster)
         .and(Access::filtered_by(DescribeConfigs, Resource::Topic))
 }
 
 #[derive(Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
 struct Named {
     topic: String,
 }
@@ -93,6 +92,7 @@ pub(super) fn cleanup_policies(call: &Call, topic: &str) -> Vec<String> {
 }
 
 #[derive(Serialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema), schemars(rename = "TopicSummary"))]
 struct Summary {
     name: String,
     id: String,
@@ -154,8 +154,12 @@ impl<'a> Summarizer<'a> {
         }
     }
 
-    fn into_gaps(self) -> Vec<Gap> {
-        self.sizes.gaps.into_iter().chain(self.offsets.gaps).collect()
+    fn into_omissions(self) -> Vec<Omission> {
+        self.sizes
+            .omissions
+            .into_iter()
+            .chain(self.offsets.omissions)
+            .collect()
     }
 }
 
@@ -176,6 +180,7 @@ fn under_replicated(topic: &Topic) -> usize {
 }
 
 #[derive(Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
 struct ListQuery {
     #[serde(default)]
     internal: bool,
@@ -184,6 +189,7 @@ struct ListQuery {
 }
 
 #[derive(Clone, Copy, Default, PartialEq, Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
 #[serde(rename_all = "snake_case")]
 enum Column {
     #[default]
@@ -199,6 +205,7 @@ enum Column {
 }
 
 #[derive(Serialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema), schemars(rename = "TopicRow"))]
 struct Listed {
     #[serde(flatten)]
     summary: Summary,
@@ -261,7 +268,11 @@ async fn list(call: Call, query: ListQuery) -> Result<Page<Listed>, Error> {
         items: items.collect(),
         total: page.total,
         offset: page.offset,
-        gaps: summarizer.into_gaps().into_iter().chain(usage.gaps).collect(),
+        omissions: summarizer
+            .into_omissions()
+            .into_iter()
+            .chain(usage.omissions)
+            .collect(),
     })
 }
 
@@ -276,17 +287,19 @@ fn listed(call: &Call, query: &ListQuery) -> Vec<Arc<Topic>> {
 }
 
 #[derive(Serialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema), schemars(rename = "TopicDetails"))]
 struct Details {
     topic: Summary,
     partitions: Vec<PartitionRow>,
     operations: Vec<&'static str>,
     /// `None` if the topic is not tiered, or if the user may not describe the cluster.
     remote: Option<Remote>,
-    gaps: Vec<Gap>,
+    omissions: Vec<Omission>,
 }
 
 /// The sizes are unknown unless all leaders have reported.
 #[derive(Default, Serialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
 struct Remote {
     size_bytes: Option<u64>,
     copy_lag_bytes: Option<u64>,
@@ -316,6 +329,7 @@ async fn remote(call: &Call, client: &Client, topic: &Topic) -> Option<Remote> {
 }
 
 #[derive(Serialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
 struct PartitionRow {
     partition: i32,
     leader: Option<i32>,
@@ -358,16 +372,18 @@ async fn get(call: Call, named: Named) -> Result<Details, Error> {
         partitions,
         operations,
         remote,
-        gaps: summarizer.into_gaps(),
+        omissions: summarizer.into_omissions(),
     })
 }
 
 #[derive(Serialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema), schemars(inline))]
 struct SettingList {
     settings: Vec<Setting>,
 }
 
 #[derive(Serialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema), schemars(rename = "TopicSetting"))]
 struct Setting {
     name: String,
     value: Option<String>,
@@ -409,11 +425,13 @@ async fn settings(call: Call, named: Named) -> Result<SettingList, Error> {
 }
 
 #[derive(Clone, PartialEq, Serialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
 struct EndOffsets {
     partitions: Vec<EndOffset>,
 }
 
 #[derive(Clone, PartialEq, Serialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
 struct EndOffset {
     partition: i32,
     end_offset: Option<i64>,
@@ -428,7 +446,7 @@ struct Watch {
 
 impl Watch {
     /// Waits until the end offsets differ from those that were sent last.
-    async fn next(mut self) -> Result<Option<(Item, Self)>, Error> {
+    async fn next(mut self, encode: Encode<EndOffsets>) -> Result<Option<(Item, Self)>, Error> {
         loop {
             if self.sent.is_some() {
                 sleep(WATCH_INTERVAL).await;
@@ -449,7 +467,7 @@ impl Watch {
                 partitions: partitions.collect(),
             };
             if self.sent.as_ref() != Some(&current) {
-                let item = Item::new(&self.call, &current)?;
+                let item = encode(&self.call, &current)?;
                 self.sent = Some(current);
                 return Ok(Some((item, self)));
             }
@@ -457,7 +475,7 @@ impl Watch {
     }
 }
 
-async fn watch(call: Call, named: Named) -> Result<Items, Error> {
+async fn watch(call: Call, named: Named) -> Result<Items<EndOffsets>, Error> {
     find(&call.ctx.image(), &named.topic)?;
     let client = call.client().await?;
     let watch = Watch {
@@ -466,5 +484,7 @@ async fn watch(call: Call, named: Named) -> Result<Items, Error> {
         topic: named.topic,
         sent: None,
     };
-    Ok(try_unfold(watch, Watch::next).boxed())
+    Ok(Items::new(|encode| {
+        try_unfold(watch, move |watch| watch.next(encode)).boxed()
+    }))
 }

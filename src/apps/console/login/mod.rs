@@ -16,7 +16,7 @@ use crate::budget::Owner;
 use crate::caller::Caller;
 use crate::error::{Code, Error};
 use crate::json;
-use crate::router::{Request, Route};
+use crate::router::{NoInput, Request, Route};
 use crate::state::State;
 
 const USERNAME_BYTES_MAX: usize = 256;
@@ -24,6 +24,7 @@ const NEEDS_TLS: &str = "A login needs TLS. Set ottla.console.tls.listener, or o
 const NO_METHOD: &str = "No login is configured. Enable PLAIN or SCRAM on a listener, or set ottla.console.oidc.issuer.url or ottla.console.principal.";
 
 #[derive(Clone, Serialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
 pub struct User {
     pub principal: String,
     method: LoginMethod,
@@ -33,6 +34,7 @@ pub struct User {
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
 #[serde(rename_all = "snake_case")]
 enum LoginMethod {
     /// No login, on a cluster without authentication and ACLs.
@@ -98,22 +100,27 @@ pub fn read_only_reason(state: &State, caller: &Caller, user: Option<&User>) -> 
 
 pub fn routes() -> Vec<Route> {
     vec![
-        Route::public(Method::GET, "session", "Describe the user and this node", session),
-        Route::public(
+        Route::public::<NoInput, SessionView, _>(
+            Method::GET,
+            "session",
+            "Describe the user and this node",
+            session,
+        ),
+        Route::public::<NoInput, SessionView, _>(
             Method::POST,
             "session/keep-alive",
             "Restart the idle time of the session",
             keep_alive,
         ),
-        Route::public(Method::POST, "login", "Log in with a password", log_in),
-        Route::public(Method::POST, "logout", "End the session", log_out),
-        Route::public(
+        Route::public::<Password, SessionView, _>(Method::POST, "login", "Log in with a password", log_in),
+        Route::public::<NoInput, SessionView, _>(Method::POST, "logout", "End the session", log_out),
+        Route::public::<oidc::Start, oidc::Started, _>(
             Method::POST,
             "login/oidc",
             "Start an OpenID Connect login",
             oidc::start,
         ),
-        Route::public(
+        Route::public::<oidc::Callback, (), _>(
             Method::GET,
             oidc::CALLBACK_PATH,
             "Finish an OpenID Connect login",
@@ -124,6 +131,7 @@ pub fn routes() -> Vec<Route> {
 }
 
 #[derive(Serialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
 struct SessionView<'a> {
     user: Option<&'a User>,
     csrf_token: String,
@@ -135,6 +143,7 @@ struct SessionView<'a> {
 }
 
 #[derive(Serialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
 struct LoginView {
     password: bool,
     oidc: bool,
@@ -142,6 +151,7 @@ struct LoginView {
 }
 
 #[derive(Serialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema), schemars(rename = "ConsoleFeatures"))]
 struct Features<'a> {
     records: bool,
     export: bool,
@@ -150,6 +160,7 @@ struct Features<'a> {
 }
 
 #[derive(Serialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
 struct NodeView<'a> {
     id: i32,
     version: &'static str,
@@ -225,6 +236,7 @@ async fn keep_alive(request: Request) -> Result<Response, Error> {
 }
 
 #[derive(Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
 #[serde(deny_unknown_fields)]
 struct Password {
     username: String,
@@ -237,7 +249,7 @@ async fn log_in(request: Request) -> Result<Response, Error> {
     if !offered.password {
         return Err(offered.refusal());
     }
-    let Password { username, password } = request.input()?;
+    let Password { username, password } = request.json()?;
     if username.len() > USERNAME_BYTES_MAX {
         return Err(Error::invalid("The user name is too long."));
     }

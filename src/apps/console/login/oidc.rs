@@ -236,20 +236,22 @@ fn offered(request: &Request) -> Result<&Oidc, Error> {
 }
 
 #[derive(Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
 #[serde(deny_unknown_fields)]
-struct Start {
+pub struct Start {
     #[serde(default)]
     return_to: String,
 }
 
 #[derive(Serialize)]
-struct Started {
+#[cfg_attr(test, derive(schemars::JsonSchema))]
+pub struct Started {
     url: String,
 }
 
 pub(super) async fn start(request: Request) -> Result<Response, Error> {
     let oidc = offered(&request)?;
-    let Start { return_to } = request.input()?;
+    let Start { return_to } = request.json()?;
     if !is_local(&return_to) {
         return Err(Error::invalid("return_to must be empty or start with #/."));
     }
@@ -291,7 +293,8 @@ pub(super) async fn start(request: Request) -> Result<Response, Error> {
 }
 
 #[derive(Deserialize)]
-struct Callback {
+#[cfg_attr(test, derive(schemars::JsonSchema))]
+pub struct Callback {
     #[serde(default)]
     state: String,
     code: Option<String>,
@@ -300,7 +303,7 @@ struct Callback {
 
 pub(super) async fn finish(request: Request) -> Result<Response, Error> {
     let (oidc, state, address) = (offered(&request)?, &request.state, request.caller.address);
-    let callback: Callback = request.input()?;
+    let callback: Callback = request.query()?;
     let (user, fragment): (Option<User>, String) = match verify(&request, oidc, callback).await {
         Ok((principal, return_to)) => {
             info!(?principal, %address, "user logged in to the console with OpenID Connect");

@@ -1,6 +1,8 @@
 //! The declaration of a route: which ACLs protect it.
 
+use std::any::Any;
 use std::fmt;
+use std::marker::PhantomData;
 
 use ottla_api::authorizer::{Operation, Resource};
 
@@ -34,11 +36,11 @@ pub(super) fn resource_type(resource: Resource) -> &'static str {
     }
 }
 
-/// Returns the name of a resource in the input of a route.
-type Name<I> = fn(&I) -> &str;
+/// Returns the name of a resource in the input of a route, or `None` if the input has another type.
+type Name = Box<dyn Fn(&dyn Any) -> Option<&str> + Send + Sync>;
 
-enum Check<I> {
-    Requires(Permission, Name<I>),
+enum Check {
+    Requires(Permission, Name),
     FilteredBy(Permission),
     InProcess,
 }
@@ -48,14 +50,21 @@ enum Check<I> {
 /// A route can send another broker only requests whose permission it declares with [`Self::requires`] or
 /// [`Self::filtered_by`].
 pub struct Access<I> {
-    checks: Vec<Check<I>>,
-    pub(super) needs_broker: bool,
+    pub(super) checks: Checks,
+    input: PhantomData<fn(&I)>,
 }
 
-impl<I> Access<I> {
+/// An [`Access`] without the type of its input, so that the checks are compiled once.
+pub(super) struct Checks {
+    list: Vec<Check>,
+    pub needs_broker: bool,
+}
+
+impl<I: 'static> Access<I> {
     /// The router refuses the request unless the user has this permission on the named resource. The name of the cluster is
     /// `ottla_security::acls::CLUSTER`.
     pub fn requires(operation: Operation, resource: Resource, name: fn(&I) -> &str) -> Self {
+        let name: Name = Box::new(move |input| Some(name(input.downcast_ref()?)));
         Self::of(Check::Requires(Permission { operation, resource }, name))
     }
 
@@ -70,27 +79,37 @@ impl<I> Access<I> {
     }
 
     pub fn and(mut self, other: Self) -> Self {
-        self.checks.extend(other.checks);
+        self.checks.list.extend(other.checks.list);
         self
     }
 
     /// Also serves the route on a node without the broker role. Its handler cannot use `Call::client` there.
     pub fn also_on_controllers(mut self) -> Self {
-        self.needs_broker = false;
+        self.checks.needs_broker = false;
         self
     }
 
-    fn of(check: Check<I>) -> Self {
+    fn of(check: Check) -> Self {
         Self {
-            checks: vec![check],
+            checks: Checks::of(check),
+            input: PhantomData,
+        }
+    }
+}
+
+impl Checks {
+    fn of(check: Check) -> Self {
+        Self {
+            list: vec![check],
             needs_broker: true,
         }
     }
 
-    /// Returns the permissions that the router must check, each with the name of its resource.
-    pub(super) fn required(&self, input: &I) -> Vec<(Permission, String)> {
-        let required = self.checks.iter().filter_map(|check| match check {
-            Check::Requires(permission, name) => Some((*permission, name(input).to_owned())),
+    /// Returns the permissions that the router must check, each with the name of its resource. Returns `None` if the input has
+    /// the wrong type.
+    pub(super) fn required(&self, input: &dyn Any) -> Option<Vec<(Permission, String)>> {
+        let required = self.list.iter().filter_map(|check| match check {
+            Check::Requires(permission, name) => Some(name(input).map(|name| (*permission, name.to_owned()))),
             Check::FilteredBy(_) | Check::InProcess => None,
         });
         required.collect()
@@ -98,7 +117,7 @@ impl<I> Access<I> {
 
     /// Returns the permissions of the requests that may go to other brokers.
     pub(super) fn declared(&self) -> Vec<Permission> {
-        let declared = self.checks.iter().filter_map(|check| match check {
+        let declared = self.list.iter().filter_map(|check| match check {
             Check::Requires(permission, _) | Check::FilteredBy(permission) => Some(*permission),
             Check::InProcess => None,
         });
@@ -107,7 +126,7 @@ impl<I> Access<I> {
 
     /// Describes each check, for the OpenAPI file.
     pub(super) fn describe(&self) -> Vec<String> {
-        let described = self.checks.iter().map(|check| match check {
+        let described = self.list.iter().map(|check| match check {
             Check::Requires(permission, _) => format!("requires {permission}"),
             Check::FilteredBy(permission) => format!("filtered by {permission}"),
             Check::InProcess => "checked by the broker in process".to_owned(),

@@ -1,5 +1,6 @@
 //! An authorized request: the handler's access to the metadata, the ACLs and the brokers.
 
+use std::any::Any;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
@@ -16,12 +17,13 @@ use ottla_quota::Measured;
 use ottla_security::acls::CLUSTER;
 use serde::Serialize;
 
-use super::access::{Permission, resource_type};
+use super::Request;
+use super::access::{Checks, Permission, resource_type};
 use super::transport::{CLIENT_ID, UserTransport};
-use super::{Access, Request};
 use crate::budget::Account;
 use crate::error::{Code, Error, sentence};
 use crate::login::User;
+use crate::scan_threads::{AnyValue, downcast};
 use crate::state::State;
 
 /// Limit of a string in the Kafka protocol. The authorizer logs the name of each denied resource.
@@ -52,7 +54,7 @@ pub(super) struct Timeouts {
 }
 
 impl Timeouts {
-    /// A page shows a gap instead of waiting for a broker.
+    /// A page shows an omission instead of waiting for a broker.
     pub const PAGE: Self = Self {
         request: Duration::from_secs(3),
         retries: Duration::from_millis(500),
@@ -68,7 +70,8 @@ impl Timeouts {
 
 /// A part that a response lacks.
 #[derive(Debug, Serialize)]
-pub struct Gap {
+#[cfg_attr(test, derive(schemars::JsonSchema))]
+pub struct Omission {
     pub broker: Option<i32>,
     /// The missing figures, such as `offsets`.
     pub subject: &'static str,
@@ -93,15 +96,15 @@ pub struct Call {
 }
 
 impl Call {
-    pub(super) fn authorize<I>(
+    pub(super) fn authorize(
         request: &Request,
         account: Account,
-        access: &Access<I>,
-        input: &I,
+        checks: &Checks,
+        input: &dyn Any,
         timeouts: Timeouts,
     ) -> Result<Self, Error> {
         let (state, user) = (request.state.clone(), request.logged_in()?.clone());
-        if access.needs_broker && !state.node.config.is_broker {
+        if checks.needs_broker && !state.node.config.is_broker {
             let why = "This node is only a controller. Use the console of a broker.";
             return Err(Error::new(Code::Unavailable, why));
         }
@@ -112,7 +115,7 @@ impl Call {
         let transport = UserTransport::new(
             request.guarded.brokers.clone(),
             ctx.clone(),
-            access.declared(),
+            checks.declared(),
             account.clone(),
             timeouts.paces_fetches,
         );
@@ -121,7 +124,7 @@ impl Call {
             ctx,
             account,
             user,
-            required: access.required(input).into(),
+            required: checks.required(input).ok_or_else(Error::internal)?.into(),
             has_grant: Arc::default(),
             transport: Arc::new(transport),
             timeouts,
@@ -215,7 +218,7 @@ impl Call {
     }
 
     /// Returns the applications, refusals and history of all brokers, without the resources that the user may not describe,
-    /// and a gap for each broker without data. The route must declare Describe on the cluster.
+    /// and an omission for each broker without data. The route must declare Describe on the cluster.
     ///
     /// # Errors
     /// Fails with [`Code::Forbidden`] if the user lacks that permission.
@@ -223,16 +226,16 @@ impl Call {
         &self,
         client: &Client,
         query: &Query,
-    ) -> Result<(ClusterActivity, Vec<Gap>), Error> {
+    ) -> Result<(ClusterActivity, Vec<Omission>), Error> {
         if !self.allows_on_cluster(Operation::Describe) {
             let why = "Rates, history and clients need the permission Describe on the cluster.";
             return Err(Error::new(Code::Forbidden, why));
         }
         let filter = |report: &mut Report| retain_visible(&self.ctx, report);
         let activity = ClusterActivity::read(client, query, filter).await?;
-        let mut gaps = Vec::new();
+        let mut omissions = Vec::new();
         let mut add = |id: i32, code: Code, why: &str| {
-            gaps.push(Gap {
+            omissions.push(Omission {
                 broker: Some(id),
                 subject: "client data",
                 partitions: None,
@@ -253,22 +256,22 @@ impl Call {
                 (false, false) => continue,
             };
             let error = Error::new(Code::Unavailable, why);
-            gaps.push(self.gap("complete client data", Some(broker.broker), None, error));
+            omissions.push(self.omission("complete client data", Some(broker.broker), None, error));
         }
-        Ok((activity, gaps))
+        Ok((activity, omissions))
     }
 
-    /// Like [`Self::activity`], but a failure is a gap with this subject.
-    pub async fn activity_or_gap(
+    /// Like [`Self::activity`], but a failure is an omission with this subject.
+    pub async fn activity_or_omission(
         &self,
         client: &Client,
         query: &Query,
         subject: &'static str,
-    ) -> (ClusterActivity, Vec<Gap>) {
+    ) -> (ClusterActivity, Vec<Omission>) {
         let failed = |error| {
             (
                 ClusterActivity::default(),
-                vec![self.gap(subject, None, None, error)],
+                vec![self.omission(subject, None, None, error)],
             )
         };
         self.activity(client, query).await.unwrap_or_else(failed)
@@ -279,21 +282,31 @@ impl Call {
         &self,
         work: impl FnOnce(&Self) -> T + Send + 'static,
     ) -> Result<T, Error> {
+        downcast(
+            self.blocking_boxed(Box::new(move |call| Box::new(work(call))))
+                .await,
+        )
+    }
+
+    async fn blocking_boxed(
+        &self,
+        work: Box<dyn FnOnce(&Self) -> AnyValue + Send>,
+    ) -> Result<AnyValue, Error> {
         let call = self.clone();
         let permit = self.state.work_permits.acquire(self.account.owner()).await;
         permit.run(move || work(&call)).await.ok_or_else(Error::internal)
     }
 
     /// Describes figures that are missing because of `error`.
-    pub fn gap(
+    pub fn omission(
         &self,
         subject: &'static str,
         broker: Option<i32>,
         partitions: Option<usize>,
         error: Error,
-    ) -> Gap {
+    ) -> Omission {
         let Error { code, message, .. } = self.explain(error);
-        Gap {
+        Omission {
             broker,
             subject,
             partitions,

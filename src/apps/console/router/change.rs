@@ -1,14 +1,19 @@
 //! Changes to the cluster. Each has a preview, a confirmation if it is destructive, and a line in the audit log.
 
+use std::any::Any;
 use std::hash::{DefaultHasher, Hash, Hasher};
 
 use axum::http::Method;
 use axum::response::Response;
+use futures::future::BoxFuture;
 use ottla_config::WebService;
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 
+use super::access::Checks;
 use super::call::Timeouts;
+use super::route::Handler;
+use super::schema::{JsonSchema, Schemas};
 use super::{Access, Call, Request, Route};
 use crate::audit::Outcome;
 use crate::budget::Account;
@@ -40,6 +45,7 @@ pub trait Change: DeserializeOwned + Send + Sync + 'static {
 
 /// The effect of a change. It goes to the browser and into the audit log, so it must not contain secrets.
 #[derive(Debug, Serialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
 pub struct Preview {
     pub summary: String,
     pub differences: Vec<Difference>,
@@ -51,6 +57,14 @@ pub struct Preview {
     pub confirm: Option<String>,
 }
 
+#[derive(Serialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
+struct PreviewBody<'a> {
+    #[serde(flatten)]
+    preview: &'a Preview,
+    fingerprint: String,
+}
+
 impl Preview {
     /// Identifies the effect. Ignores the consequences, which contain estimates.
     fn fingerprint(&self) -> String {
@@ -60,15 +74,9 @@ impl Preview {
     }
 
     fn respond(&self, account: &Account) -> Result<Response, Error> {
-        #[derive(Serialize)]
-        struct Body<'a> {
-            #[serde(flatten)]
-            preview: &'a Preview,
-            fingerprint: String,
-        }
         json::reserved_response(
             account,
-            &Body {
+            &PreviewBody {
                 preview: self,
                 fingerprint: self.fingerprint(),
             },
@@ -78,6 +86,7 @@ impl Preview {
 
 /// A changed value. `None` means that it is not set, or that the user may not see it.
 #[derive(Clone, Debug, Hash, Serialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
 pub struct Difference {
     pub name: String,
     pub old: Option<String>,
@@ -120,12 +129,62 @@ pub fn quote(word: &str) -> String {
 }
 
 #[derive(Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
 #[serde(deny_unknown_fields)]
 struct Submitted<C> {
     change: C,
     confirm: Option<String>,
     /// Fingerprint of the preview that the user has seen.
     fingerprint: Option<String>,
+}
+
+/// Applies the plan of a preview.
+type Apply<'a> = Box<dyn FnOnce(Call) -> BoxFuture<'a, Result<(), Error>> + Send + 'a>;
+
+/// Parses the body of a request.
+type Parse = fn(&Request) -> Result<Submitted<Box<dyn AnyChange>>, Error>;
+
+/// A [`Change`] as a trait object, so that the steps below are compiled once for all changes.
+trait AnyChange: Any + Send + Sync {
+    fn checks(&self) -> Checks;
+
+    fn audited_resource(&self) -> String;
+
+    fn follows_traffic(&self) -> bool;
+
+    fn plan(&self, call: Call) -> BoxFuture<'_, Result<(Preview, Apply<'_>), Error>>;
+}
+
+impl<C: Change> AnyChange for C {
+    fn checks(&self) -> Checks {
+        C::access().checks
+    }
+
+    fn audited_resource(&self) -> String {
+        self.resource()
+    }
+
+    fn follows_traffic(&self) -> bool {
+        C::FOLLOWS_TRAFFIC
+    }
+
+    fn plan(&self, call: Call) -> BoxFuture<'_, Result<(Preview, Apply<'_>), Error>> {
+        Box::pin(async move {
+            let (preview, plan) = self.preview(&call).await?;
+            let apply: Apply<'_> =
+                Box::new(move |call| Box::pin(async move { self.apply(&call, plan).await }));
+            Ok((preview, apply))
+        })
+    }
+}
+
+fn parse<C: Change>(request: &Request) -> Result<Submitted<Box<dyn AnyChange>>, Error> {
+    let submitted: Submitted<C> = request.json()?;
+    Ok(Submitted {
+        change: Box::new(submitted.change),
+        confirm: submitted.confirm,
+        fingerprint: submitted.fingerprint,
+    })
 }
 
 /// The state of an attempt, for the audit log.
@@ -138,31 +197,42 @@ struct Progress {
 
 impl Route {
     /// Returns the routes `changes/NAME/preview` and `changes/NAME/apply`.
-    pub fn change<C: Change>() -> [Self; 2] {
-        let path = |step: &str| format!("changes/{}/{step}", C::NAME);
-        let of_preview = format!("{} (preview)", C::SUMMARY);
-        let checks = C::access().describe();
-        [
-            Self::new(
-                Method::POST,
-                &path("preview"),
-                &of_preview,
-                checks.clone(),
-                preview::<C>,
-            ),
-            Self::new(Method::POST, &path("apply"), C::SUMMARY, checks, apply::<C>),
-        ]
+    pub fn change<C: Change + JsonSchema>() -> [Self; 2] {
+        let schemas = Schemas::of::<Submitted<C>, PreviewBody<'_>>();
+        routes(C::NAME, C::SUMMARY, &C::access().checks, schemas, parse::<C>)
     }
 }
 
-async fn preview<C: Change>(request: Request, account: Account) -> Result<Response, Error> {
-    let submitted: Submitted<C> = request.input()?;
-    let (preview, _) = prepare(&request, &account, &submitted.change, &mut Progress::default()).await?;
+fn routes(name: &'static str, summary: &str, checks: &Checks, schemas: Schemas, parse: Parse) -> [Route; 2] {
+    let route = |step: &str, summary: &str, handler: Handler| {
+        let path = format!("changes/{name}/{step}");
+        Route::new(Method::POST, &path, summary, checks.describe(), schemas, handler)
+    };
+    let preview = Handler::Admitted(Box::new(move |request, account| {
+        Box::pin(preview(parse, request, account))
+    }));
+    let apply = Handler::Admitted(Box::new(move |request, account| {
+        Box::pin(apply(name, parse, request, account))
+    }));
+    [
+        route("preview", &format!("{summary} (preview)"), preview),
+        route("apply", summary, apply),
+    ]
+}
+
+async fn preview(parse: Parse, request: Request, account: Account) -> Result<Response, Error> {
+    let submitted = parse(&request)?;
+    let (preview, _) = prepare(&request, &account, &*submitted.change, &mut Progress::default()).await?;
     preview.respond(&account)
 }
 
-async fn apply<C: Change>(request: Request, account: Account) -> Result<Response, Error> {
-    let submitted: Submitted<C> = request.input()?;
+async fn apply(
+    name: &'static str,
+    parse: Parse,
+    request: Request,
+    account: Account,
+) -> Result<Response, Error> {
+    let submitted = parse(&request)?;
     let (threads, owner) = (request.guarded.handlers.clone(), account.owner().clone());
     let change = async move {
         let mut progress = Progress::default();
@@ -173,7 +243,7 @@ async fn apply<C: Change>(request: Request, account: Account) -> Result<Response
             Err(error) => Outcome::Refused(error),
         };
         let attempt = request.attempt(&account, outcome);
-        attempt.log_change(C::NAME, &submitted.change.resource(), &progress.differences);
+        attempt.log_change(name, &submitted.change.audited_resource(), &progress.differences);
         result
     };
     // A separate task finishes the change and writes the audit line even if the browser disconnects. It keeps the account.
@@ -181,17 +251,17 @@ async fn apply<C: Change>(request: Request, account: Account) -> Result<Response
     task.await.map_err(|_| Error::internal())?
 }
 
-async fn prepare<C: Change>(
+async fn prepare<'a>(
     request: &Request,
     account: &Account,
-    change: &C,
+    change: &'a dyn AnyChange,
     progress: &mut Progress,
-) -> Result<(Preview, C::Plan), Error> {
+) -> Result<(Preview, Apply<'a>), Error> {
     if let Some(reason) = read_only_reason(&request.state, &request.caller, request.user.as_ref()) {
         return Err(Error::new(Code::ReadOnly, reason));
     }
-    let call = Call::authorize(request, account.clone(), &C::access(), change, Timeouts::PAGE)?;
-    let prepared = change.preview(&call).await;
+    let call = Call::authorize(request, account.clone(), &change.checks(), change, Timeouts::PAGE)?;
+    let prepared = change.plan(call.clone()).await;
     progress.is_authorized = match &prepared {
         Ok(_) => true,
         Err(error) => call.has_grant() && !error.is_denial(),
@@ -199,15 +269,18 @@ async fn prepare<C: Change>(
     prepared.map_err(|error| call.explain(error))
 }
 
-async fn confirm_and_apply<C: Change>(
+async fn confirm_and_apply(
     request: &Request,
     account: &Account,
-    submitted: &Submitted<C>,
+    submitted: &Submitted<Box<dyn AnyChange>>,
     progress: &mut Progress,
 ) -> Result<Response, Error> {
-    let change = &submitted.change;
-    let (preview, plan) = prepare(request, account, change, progress).await?;
-    let seen = submitted.fingerprint.as_ref().filter(|_| !C::FOLLOWS_TRAFFIC);
+    let change = &*submitted.change;
+    let (preview, apply) = prepare(request, account, change, progress).await?;
+    let seen = submitted
+        .fingerprint
+        .as_ref()
+        .filter(|_| !change.follows_traffic());
     if seen.is_some_and(|seen| *seen != preview.fingerprint()) {
         let why = "The cluster has changed since the preview, so nothing was applied. Check the new preview.";
         return Err(Error::new(Code::Conflict, why));
@@ -223,8 +296,8 @@ async fn confirm_and_apply<C: Change>(
     // The response is reserved first, so that an applied change cannot fail for lack of memory.
     let response = preview.respond(account)?;
     progress.differences.clone_from(&preview.differences);
-    let call = Call::authorize(request, account.clone(), &C::access(), change, Timeouts::LONG)?;
-    let applied = change.apply(&call, plan).await;
+    let call = Call::authorize(request, account.clone(), &change.checks(), change, Timeouts::LONG)?;
+    let applied = apply(call.clone()).await;
     applied.map_err(|error| call.explain(error))?;
     Ok(response)
 }

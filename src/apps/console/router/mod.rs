@@ -12,9 +12,12 @@ mod call;
 mod change;
 mod described_groups;
 mod names;
+#[cfg(test)]
+mod openapi;
 mod quota;
 mod request;
 mod route;
+mod schema;
 mod stream;
 mod transport;
 
@@ -31,11 +34,11 @@ use ottla_config::ConsoleSettings;
 use tower_service::Service;
 
 pub use self::access::Access;
-pub use self::call::{Call, Gap};
+pub use self::call::{Call, Omission};
 pub use self::change::{Change, Difference, Preview, command, curl, quote};
 pub use self::request::{NoInput, Request};
-pub use self::route::{Route, openapi};
-pub use self::stream::{Item, Items};
+pub use self::route::Route;
+pub use self::stream::{Encode, Item, ItemStream, Items};
 use self::transport::Brokers;
 pub use self::transport::CLIENT_ID;
 use crate::allowed_hosts::HostNames;

@@ -21,6 +21,7 @@ use crate::state::State;
 
 /// Input of a route without parameters.
 #[derive(Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
 pub struct NoInput {}
 
 pub struct Request {
@@ -48,14 +49,19 @@ impl Request {
         request
     }
 
-    /// Parses the JSON body of a POST request, or else the query string.
-    pub fn input<I: DeserializeOwned>(&self) -> Result<I, Error> {
-        if self.parts.method == Method::POST {
-            let parsed = Json::<I>::from_bytes(&self.body);
-            Ok(parsed.map_err(|error| Error::invalid(error.body_text()))?.0)
-        } else {
-            let parsed = Query::<I>::try_from_uri(&self.parts.uri);
-            Ok(parsed.map_err(|error| Error::invalid(error.body_text()))?.0)
+    /// Parses the JSON body.
+    pub fn json<I: DeserializeOwned>(&self) -> Result<I, Error> {
+        match Json::from_bytes(&self.body) {
+            Ok(Json(input)) => Ok(input),
+            Err(error) => Err(Error::invalid(error.body_text())),
+        }
+    }
+
+    /// Parses the query string.
+    pub fn query<I: DeserializeOwned>(&self) -> Result<I, Error> {
+        match Query::try_from_uri(&self.parts.uri) {
+            Ok(Query(input)) => Ok(input),
+            Err(error) => Err(Error::invalid(error.body_text())),
         }
     }
 

@@ -1,17 +1,19 @@
 //! One row of the route table: method, path, declaration and handler. The table also generates `docs/console-api.json`.
+//!
+//! The constructors box the handlers. Only parsing the input and serializing the output are compiled for each route.
 
 use std::sync::Arc;
 
 use axum::body::Body;
 use axum::http::Method;
 use axum::response::{IntoResponse, Response};
-use futures::FutureExt;
 use futures::future::BoxFuture;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
-use serde_json::{Value, json};
 
+use super::access::Checks;
 use super::call::Timeouts;
+use super::schema::{JsonSchema, Schemas};
 use super::{Access, Call, Items, Request, body, stream};
 use crate::audit::{Attempt, Outcome};
 use crate::budget::Account;
@@ -20,7 +22,10 @@ use crate::error::Error;
 
 type Responding = BoxFuture<'static, Result<Response, Error>>;
 
-enum Handler {
+/// Parses and authorizes the input, and starts the handler of the route.
+type Start = Box<dyn Fn(&Request, Account, &Checks) -> Result<Responding, Error> + Send + Sync>;
+
+pub(super) enum Handler {
     /// Needs no login, and holds only its connection.
     Public(Box<dyn Fn(Request) -> Responding + Send + Sync>),
     Admitted(Box<dyn Fn(Request, Account) -> Responding + Send + Sync>),
@@ -28,50 +33,52 @@ enum Handler {
 
 /// A route below `api/v1/`. The input of a GET route is its query string, that of a POST route its JSON body. Names of resources
 /// are never part of the path, because browsers and proxies rewrite `..` and `%2F`.
+#[cfg_attr(
+    not(test),
+    allow(dead_code, reason = "only the OpenAPI file needs the descriptions")
+)]
 pub struct Route {
     pub(super) method: Method,
     pub(super) path: String,
-    summary: String,
+    pub(super) summary: String,
     /// Description of the checks. Empty if the route needs no login.
-    checks: Vec<String>,
-    content_type: &'static str,
+    pub(super) checks: Vec<String>,
+    pub(super) schemas: Schemas,
+    pub(super) content_type: &'static str,
     allows_other_sites: bool,
     handler: Handler,
 }
 
 impl Route {
-    /// A route that responds with one JSON value.
-    pub fn json<I, O, F>(
-        method: Method,
-        path: &str,
-        summary: &str,
-        access: Access<I>,
-        handler: fn(Call, I) -> F,
-    ) -> Self
+    /// A GET route that responds with one JSON value.
+    pub fn get<I, O, F>(path: &str, summary: &str, access: Access<I>, handler: fn(Call, I) -> F) -> Self
     where
-        I: DeserializeOwned + Send + 'static,
-        O: Serialize + Send + 'static,
+        I: DeserializeOwned + JsonSchema + Send + 'static,
+        O: Serialize + JsonSchema + Send + 'static,
         F: Future<Output = Result<O, Error>> + Send + 'static,
     {
-        let (checks, access) = (access.describe(), Arc::new(access));
-        Self::new(method, path, summary, checks, move |request, account| {
-            let authorized = request.input().and_then(|input: I| {
-                Ok((
-                    Call::authorize(&request, account, &access, &input, Timeouts::PAGE)?,
-                    input,
-                ))
-            });
-            async move {
-                // The reservation of the body covers the input.
-                let (_request, (call, input)) = (request, authorized?);
-                let output = handler(call.clone(), input).await;
-                crate::json::reserved_response(&call.account, &output.map_err(|error| call.explain(error))?)
-            }
-        })
+        let start: Start = Box::new(move |request, account, checks| {
+            let input: I = request.query()?;
+            let call = Call::authorize(request, account, checks, &input, Timeouts::PAGE)?;
+            Ok(Box::pin(async move {
+                match handler(call.clone(), input).await {
+                    Ok(output) => crate::json::reserved_response(&call.account, &output),
+                    Err(error) => Err(call.explain(error)),
+                }
+            }))
+        });
+        Self::checked(
+            Method::GET,
+            path,
+            summary,
+            access.checks,
+            Schemas::of::<I, O>(),
+            start,
+        )
     }
 
     /// A route that responds with JSON lines. The items are dropped when the browser disconnects or the user loses access.
-    pub fn stream<I, F>(
+    pub fn stream<I, O, F>(
         method: Method,
         path: &str,
         summary: &str,
@@ -79,14 +86,15 @@ impl Route {
         handler: fn(Call, I) -> F,
     ) -> Self
     where
-        I: DeserializeOwned + Send + 'static,
-        F: Future<Output = Result<Items, Error>> + Send + 'static,
+        I: DeserializeOwned + JsonSchema + Send + 'static,
+        O: JsonSchema + 'static,
+        F: Future<Output = Result<Items<O>, Error>> + Send + 'static,
     {
         Self::audited_stream(method, path, summary, access, handler, |_, _| {})
     }
 
     /// Like [`Self::stream`], and passes each request that `access` denies to `log_denial`.
-    pub fn audited_stream<I, F>(
+    pub fn audited_stream<I, O, F>(
         method: Method,
         path: &str,
         summary: &str,
@@ -95,36 +103,44 @@ impl Route {
         log_denial: fn(&Attempt<'_>, &I),
     ) -> Self
     where
-        I: DeserializeOwned + Send + 'static,
-        F: Future<Output = Result<Items, Error>> + Send + 'static,
+        I: DeserializeOwned + JsonSchema + Send + 'static,
+        O: JsonSchema + 'static,
+        F: Future<Output = Result<Items<O>, Error>> + Send + 'static,
     {
-        let (checks, access) = (access.describe(), Arc::new(access));
-        let mut route = Self::new(method, path, summary, checks, move |request, account| {
-            let authorized = request.input().and_then(|input: I| {
-                let call = Call::authorize(&request, account.clone(), &access, &input, Timeouts::LONG);
-                if let Err(error) = &call {
-                    log_denial(&request.attempt(&account, Outcome::Refused(error)), &input);
+        let is_post = method == Method::POST;
+        let start: Start = Box::new(move |request, account, checks| {
+            let input: I = if is_post { request.json() } else { request.query() }?;
+            let call = Call::authorize(request, account.clone(), checks, &input, Timeouts::LONG)
+                .inspect_err(|error| {
+                    log_denial(&request.attempt(&account, Outcome::Refused(error)), &input)
+                })?;
+            Ok(Box::pin(async move {
+                match handler(call.clone(), input).await {
+                    Ok(items) => Ok(stream::response(call, items.0)),
+                    Err(error) => Err(call.explain(error)),
                 }
-                Ok((call?, input))
-            });
-            async move {
-                let (_request, (call, input)) = (request, authorized?);
-                let items = handler(call.clone(), input).await;
-                let items = items.map_err(|error| call.explain(error))?;
-                Ok(stream::response(call, items))
-            }
+            }))
         });
+        let schemas = Schemas::of::<I, stream::Line<O>>();
+        let mut route = Self::checked(method, path, summary, access.checks, schemas, start);
         route.content_type = stream::CONTENT_TYPE;
         route
     }
 
     /// A route that needs no login. Its handler has no [`Call`], so it cannot reach brokers.
-    pub fn public<F>(method: Method, path: &str, summary: &str, handler: fn(Request) -> F) -> Self
+    ///
+    /// The handler parses `I` and responds with `O`, or with a redirect if `O` is `()`.
+    pub fn public<I: JsonSchema, O: JsonSchema, F>(
+        method: Method,
+        path: &str,
+        summary: &str,
+        handler: fn(Request) -> F,
+    ) -> Self
     where
         F: Future<Output = Result<Response, Error>> + Send + 'static,
     {
-        let handler = Handler::Public(Box::new(move |request: Request| handler(request).boxed()));
-        Self::with_handler(method, path, summary, Vec::new(), handler)
+        let handler = Handler::Public(Box::new(move |request| Box::pin(handler(request))));
+        Self::new(method, path, summary, Vec::new(), Schemas::of::<I, O>(), handler)
     }
 
     /// Allows other sites to send the browser here, as an OpenID provider does.
@@ -133,25 +149,32 @@ impl Route {
         self
     }
 
-    pub(super) fn new<F>(
+    fn checked(
         method: Method,
         path: &str,
         summary: &str,
-        checks: Vec<String>,
-        handler: impl Fn(Request, Account) -> F + Send + Sync + 'static,
-    ) -> Self
-    where
-        F: Future<Output = Result<Response, Error>> + Send + 'static,
-    {
-        let boxed = move |request: Request, account: Account| handler(request, account).boxed();
-        Self::with_handler(method, path, summary, checks, Handler::Admitted(Box::new(boxed)))
+        checks: Checks,
+        schemas: Schemas,
+        start: Start,
+    ) -> Self {
+        let described = checks.describe();
+        let handler = Handler::Admitted(Box::new(move |request, account| {
+            let started = start(&request, account, &checks);
+            Box::pin(async move {
+                // The reservation of the body covers the input.
+                let _request = request;
+                started?.await
+            })
+        }));
+        Self::new(method, path, summary, described, schemas, handler)
     }
 
-    fn with_handler(
+    pub(super) fn new(
         method: Method,
         path: &str,
         summary: &str,
         checks: Vec<String>,
+        schemas: Schemas,
         handler: Handler,
     ) -> Self {
         Self {
@@ -159,6 +182,7 @@ impl Route {
             path: path.to_owned(),
             summary: summary.to_owned(),
             checks,
+            schemas,
             content_type: "application/json",
             allows_other_sites: false,
             handler,
@@ -207,49 +231,5 @@ impl Route {
             Handler::Public(handler) => handler(request).await,
             Handler::Admitted(handler) => handler(request, account.ok_or_else(Error::login_required)?).await,
         }
-    }
-}
-
-/// Returns the OpenAPI description of the console's routes. `x-authorization` lists the checks of each; it is empty if the route
-/// needs no login.
-pub fn openapi() -> Value {
-    let mut paths = json!({});
-    for route in crate::api::routes() {
-        let (path, method) = (format!("/{}", route.path), route.method.as_str().to_lowercase());
-        paths[path][method] = json!({
-            "summary": route.summary,
-            "x-authorization": route.checks,
-            "responses": {
-                "200": {"description": "Success", "content": {(route.content_type): {}}},
-                "default": {"description": "Error", "content": {"application/json": {}}},
-            },
-        });
-    }
-    json!({
-        "openapi": "3.1.0",
-        "info": {"title": "Ottla console", "version": "1"},
-        "externalDocs": {"description": "Parameters and fields", "url": "console-api.md"},
-        "servers": [{"url": "api/v1"}],
-        "paths": paths,
-    })
-}
-
-#[cfg(test)]
-mod tests {
-    use std::fs;
-
-    use super::*;
-
-    #[test]
-    fn the_openapi_file_matches_the_routes() {
-        let path = concat!(env!("CARGO_MANIFEST_DIR"), "/../../../docs/console-api.json");
-        if std::env::var_os("OTTLA_WRITE_DOCS").is_some() {
-            fs::write(path, format!("{:#}\n", openapi())).unwrap();
-        }
-        let found: Value = serde_json::from_slice(&fs::read(path).unwrap()).unwrap();
-        assert!(
-            found == openapi(),
-            "docs/console-api.json is out of date: OTTLA_WRITE_DOCS=1 cargo test -p ottla-console openapi"
-        );
     }
 }

@@ -1,6 +1,7 @@
 //! Responses that consist of JSON lines and have no time limit.
 
 use std::convert::Infallible;
+use std::marker::PhantomData;
 use std::time::Duration;
 
 use axum::body::{Body, Bytes};
@@ -20,21 +21,32 @@ pub(super) const CONTENT_TYPE: &str = "application/x-ndjson";
 /// also the longest time that a stream outlives them.
 const HEARTBEAT_INTERVAL: Duration = Duration::from_secs(1);
 
-/// The result of a stream's handler. An error ends the stream.
-pub type Items = BoxStream<'static, Result<Item, Error>>;
-
 /// An encoded line, which counts towards the budget until it is sent.
 pub struct Item(pub Bytes);
 
-impl Item {
-    pub fn new(call: &Call, item: &impl Serialize) -> Result<Self, Error> {
-        json::to_reserved(&call.account, &Line::Item { item }, b"\n").map(Self)
+/// Encoded items. An error ends the stream.
+pub type ItemStream = BoxStream<'static, Result<Item, Error>>;
+
+/// Encodes an item of a stream.
+pub type Encode<T> = fn(&Call, &T) -> Result<Item, Error>;
+
+/// The result of a stream's handler, with items of type `T`.
+pub struct Items<T>(pub(super) ItemStream, PhantomData<fn(&T)>);
+
+impl<T: Serialize> Items<T> {
+    /// Passes the encoder to `start`, so the stream can only send the type that the OpenAPI file describes.
+    pub fn new(start: impl FnOnce(Encode<T>) -> ItemStream) -> Self {
+        let encode: Encode<T> =
+            |call, item| json::to_reserved(&call.account, &Line::Item { item }, b"\n").map(Item);
+        Self(start(encode), PhantomData)
     }
 }
 
+/// One line of a stream.
 #[derive(Serialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema), schemars(inline))]
 #[serde(tag = "type", rename_all = "snake_case")]
-enum Line<T> {
+pub(super) enum Line<T> {
     Item { item: T },
     Heartbeat,
     End,
@@ -43,7 +55,7 @@ enum Line<T> {
 
 struct Running {
     call: Call,
-    items: Items,
+    items: ItemStream,
     heartbeats: Interval,
 }
 
@@ -65,7 +77,7 @@ impl Running {
     }
 }
 
-pub(super) fn response(call: Call, items: Items) -> Response {
+pub(super) fn response(call: Call, items: ItemStream) -> Response {
     let mut heartbeats = interval(HEARTBEAT_INTERVAL);
     heartbeats.set_missed_tick_behavior(MissedTickBehavior::Delay);
     let running = Running {

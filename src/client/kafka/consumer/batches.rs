@@ -18,6 +18,7 @@ use crate::{Client, ClientError, Isolation, check};
 
 /// Outcome of the transaction that a batch belongs to, at the time of the fetch.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize)]
+#[cfg_attr(feature = "json-schema", derive(schemars::JsonSchema))]
 #[serde(rename_all = "snake_case")]
 pub enum TransactionOutcome {
     Committed,

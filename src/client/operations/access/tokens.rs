@@ -6,6 +6,7 @@ use serde::Serialize;
 
 /// A delegation token. Its secret is private and is not serialized.
 #[derive(Serialize)]
+#[cfg_attr(feature = "json-schema", derive(schemars::JsonSchema))]
 pub struct Token {
     pub id: String,
     pub owner: String,

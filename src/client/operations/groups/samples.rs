@@ -33,6 +33,7 @@ pub struct Sample {
 
 /// Rates of a group, in offsets per second.
 #[derive(Clone, Copy, Debug, PartialEq, Serialize)]
+#[cfg_attr(feature = "json-schema", derive(schemars::JsonSchema))]
 pub struct Trend {
     /// Period over which the rates are measured.
     pub period_ms: i64,

@@ -30,6 +30,7 @@ pub struct BrokerFacts {
 
 /// Rebalances of a group within the last few minutes.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize)]
+#[cfg_attr(feature = "json-schema", derive(schemars::JsonSchema))]
 pub struct Rebalances {
     pub count: usize,
     /// Period that `count` covers.
@@ -38,6 +39,7 @@ pub struct Rebalances {
 }
 
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize)]
+#[cfg_attr(feature = "json-schema", derive(schemars::JsonSchema))]
 pub struct Throttle {
     /// The throttled client, such as `User:alice with client id billing`. Brokers do not record which quota it has exceeded.
     pub entity: String,
@@ -45,6 +47,7 @@ pub struct Throttle {
 
 /// State of a group with its evidence. The first variant that applies is the verdict.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize)]
+#[cfg_attr(feature = "json-schema", derive(schemars::JsonSchema))]
 #[serde(tag = "verdict", rename_all = "snake_case")]
 pub enum Verdict {
     NoMembers,
@@ -94,6 +97,7 @@ pub enum Verdict {
 
 /// Result of [`diagnose`].
 #[derive(Clone, Debug, PartialEq, Serialize)]
+#[cfg_attr(feature = "json-schema", derive(schemars::JsonSchema))]
 pub struct Diagnosis {
     #[serde(flatten)]
     pub verdict: Verdict,

@@ -43,6 +43,7 @@ pub struct GroupView {
 }
 
 #[derive(Clone, Debug, Default, Serialize)]
+#[cfg_attr(feature = "json-schema", derive(schemars::JsonSchema))]
 pub struct MemberView {
     pub id: String,
     pub instance_id: Option<String>,
@@ -54,6 +55,7 @@ pub struct MemberView {
 /// Position of a group in a partition. [`add_time_lag`](super::add_time_lag) sets the fields from `time_lag_ms` on for
 /// the partitions with lag.
 #[derive(Clone, Debug, Default, Serialize)]
+#[cfg_attr(feature = "json-schema", derive(schemars::JsonSchema))]
 pub struct PartitionView {
     pub topic: String,
     pub partition: i32,
@@ -90,6 +92,7 @@ pub struct PartitionView {
 
 /// Effect of `retention.ms` on a record. `retention.bytes` and compaction can delete the record earlier.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize)]
+#[cfg_attr(feature = "json-schema", derive(schemars::JsonSchema))]
 #[serde(rename_all = "snake_case")]
 pub enum Expiry {
     /// Time until the record is older than `retention.ms`, or 0 if it already is. The broker deletes it once that is
@@ -100,6 +103,7 @@ pub enum Expiry {
 
 /// The open transaction at the last stable offset of a partition.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize)]
+#[cfg_attr(feature = "json-schema", derive(schemars::JsonSchema))]
 pub struct OpenTransaction {
     pub first_offset: i64,
     /// `None` if the user may not read the topic.

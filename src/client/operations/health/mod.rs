@@ -60,6 +60,7 @@ pub struct Problem {
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize)]
+#[cfg_attr(feature = "json-schema", derive(schemars::JsonSchema))]
 #[serde(rename_all = "snake_case")]
 pub enum ProblemKind {
     NoController,
@@ -105,6 +106,7 @@ fn messages<S: Serializer>(problems: &[Problem], serializer: S) -> Result<S::Ok,
 
 /// A node that cannot be stopped now without making partitions or the controller quorum unavailable.
 #[derive(Debug, PartialEq, Eq, Serialize)]
+#[cfg_attr(feature = "json-schema", derive(schemars::JsonSchema))]
 pub struct RequiredNode {
     pub id: i32,
     pub reason: String,

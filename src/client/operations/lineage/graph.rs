@@ -10,6 +10,7 @@ const NODES_MAX: usize = 100;
 
 /// A graph in which each edge leads to the next column. A node can therefore appear on both sides of the topic.
 #[derive(Debug, Default, Serialize)]
+#[cfg_attr(feature = "json-schema", derive(schemars::JsonSchema))]
 pub struct Graph {
     /// The topic comes first.
     pub nodes: Vec<PlacedNode>,
@@ -19,6 +20,7 @@ pub struct Graph {
 }
 
 #[derive(Debug, Serialize)]
+#[cfg_attr(feature = "json-schema", derive(schemars::JsonSchema))]
 pub struct PlacedNode {
     #[serde(flatten)]
     pub node: Node,
@@ -27,6 +29,7 @@ pub struct PlacedNode {
 }
 
 #[derive(Debug, Serialize)]
+#[cfg_attr(feature = "json-schema", derive(schemars::JsonSchema))]
 pub struct Edge {
     /// Indexes in [`Graph::nodes`]. Records move from `from` to `to`.
     pub from: usize,

@@ -24,6 +24,7 @@ const TASK_PREFIXES: [&str; 3] = [
 const OTHER: &str = "(other)";
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize)]
+#[cfg_attr(feature = "json-schema", derive(schemars::JsonSchema))]
 #[serde(rename_all = "snake_case")]
 pub enum NodeKind {
     Topic,
@@ -38,6 +39,7 @@ pub enum NodeKind {
 }
 
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize)]
+#[cfg_attr(feature = "json-schema", derive(schemars::JsonSchema))]
 pub struct Node {
     pub kind: NodeKind,
     pub name: String,
@@ -53,6 +55,7 @@ pub enum Direction {
 
 /// A source from which a flow is known.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize)]
+#[cfg_attr(feature = "json-schema", derive(schemars::JsonSchema))]
 #[serde(rename_all = "snake_case")]
 pub enum Evidence {
     /// Produce or Fetch requests.
@@ -69,6 +72,7 @@ pub enum Evidence {
 
 /// The writes or reads of one node to or from one topic.
 #[derive(Clone, Debug, Default, PartialEq, Serialize)]
+#[cfg_attr(feature = "json-schema", derive(schemars::JsonSchema))]
 pub struct Flow {
     pub evidence: BTreeSet<Evidence>,
     pub groups: BTreeSet<String>,

@@ -40,6 +40,7 @@ const CONVENTIONS: [Convention; 5] = [
 
 /// Origin of a dead letter. Any producer can write these headers, so the topic may not exist.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize)]
+#[cfg_attr(feature = "json-schema", derive(schemars::JsonSchema))]
 pub struct Origin {
     pub topic: String,
     pub partition: Option<i32>,

@@ -83,6 +83,7 @@ pub struct FoundRecord {
 
 /// Properties of the batch of a record.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize)]
+#[cfg_attr(feature = "json-schema", derive(schemars::JsonSchema))]
 pub struct BatchSummary {
     /// `None` if the producer is not idempotent.
     pub producer_id: Option<i64>,

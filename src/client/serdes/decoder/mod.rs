@@ -25,6 +25,7 @@ const PROTOBUF_BYTES_MAX: usize = 1 << 20;
 
 /// Format of a key or value. It is serialized in snake case, such as `message_pack`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Deserialize, Serialize)]
+#[cfg_attr(feature = "json-schema", derive(schemars::JsonSchema))]
 #[serde(rename_all = "snake_case")]
 pub enum Encoding {
     /// Avro, Protobuf or JSON Schema with the id of a schema, as a prefix or in a record header.
@@ -133,7 +134,9 @@ pub enum Content<'a> {
 
 /// The registry's schema with which data was decoded.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize)]
+#[cfg_attr(feature = "json-schema", derive(schemars::JsonSchema))]
 pub struct UsedSchema {
+    #[cfg_attr(feature = "json-schema", schemars(with = "String"))]
     pub id: SchemaId,
     /// `AVRO`, `PROTOBUF` or `JSON`.
     pub kind: &'static str,

@@ -119,7 +119,7 @@ fn transactions(user: &mut User) {
     let listed = user.page.get("cluster/transactions").json();
     let own = &listed["transactions"][0];
     assert!(
-        listed["transactions"][1].is_null() && listed["gaps"] == json!([]),
+        listed["transactions"][1].is_null() && listed["omissions"] == json!([]),
         "{listed}"
     );
     user.compare("cluster/transactions", own["transactional_id"] == id, describe);

@@ -89,7 +89,7 @@ fn check_and_allow_group(user: &mut User) {
         .with_principal(text(principal.as_str().unwrap()));
     assert_eq!(acls::create(&mut user.admin(), vec![acl]), [0]);
     until("the ACL applies", || {
-        user.page.get(route).json()["gaps"] == json!([])
+        user.page.get(route).json()["omissions"] == json!([])
     });
 }
 

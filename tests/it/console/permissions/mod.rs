@@ -276,7 +276,9 @@ impl<'a> User<'a> {
 
 /// Returns the paths of the routes with declared checks, or of those without.
 fn paths(with_checks: bool) -> BTreeSet<String> {
-    let api = ottla_console::openapi();
+    // A unit test of the console compares this file with the route table.
+    let api: serde_json::Value =
+        serde_json::from_str(include_str!("../../../../docs/console-api.json")).unwrap();
     let mut paths = BTreeSet::new();
     for (path, methods) in api["paths"].as_object().unwrap() {
         let mut routes = methods.as_object().unwrap().values();

@@ -29,6 +29,7 @@ pub fn routes() -> Vec<Route> {
 }
 
 #[derive(Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
 #[serde(deny_unknown_fields)]
 struct Create {
     principal: String,
@@ -38,6 +39,7 @@ struct Create {
 }
 
 #[derive(Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
 #[serde(deny_unknown_fields)]
 struct Grant {
     resource: ResourcePattern,
@@ -139,6 +141,7 @@ impl Change for Create {
 }
 
 #[derive(Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
 #[serde(transparent)]
 struct Delete(Rule);
 

@@ -3,7 +3,6 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
 
-use axum::http::Method;
 use ottla_api::authorizer::Operation::Describe;
 use ottla_client::acls::{Acl, AclEntry, Operation, PatternType, Permission, ResourcePattern, ResourceType};
 use ottla_client_operations::access::acl_text::{EVERYONE, label, principal, resource_text, user_name};
@@ -19,9 +18,8 @@ use crate::router::{Call, Route, command};
 
 pub fn routes() -> Vec<Route> {
     vec![
-        Route::json(Method::GET, "acls", "List ACLs", on_cluster(Describe), list),
-        Route::json(
-            Method::GET,
+        Route::get("acls", "List ACLs", on_cluster(Describe), list),
+        Route::get(
             "acls/check",
             "Explain whether a principal may perform an operation",
             on_cluster(Describe),
@@ -61,6 +59,7 @@ fn convert(acl: &image::Acl) -> Acl {
 
 /// ACLs that differ only in their operation.
 #[derive(Clone, Deserialize, Serialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema), schemars(rename = "AclRule"))]
 #[serde(deny_unknown_fields)]
 pub(super) struct Rule {
     pub principal: String,
@@ -108,6 +107,7 @@ impl Rule {
 }
 
 #[derive(Clone, Copy, Default, Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
 #[serde(rename_all = "snake_case")]
 enum Column {
     #[default]
@@ -116,6 +116,7 @@ enum Column {
 }
 
 #[derive(Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
 struct ListQuery {
     principal: Option<String>,
     resource_type: Option<ResourceType>,
@@ -154,6 +155,7 @@ async fn list(call: Call, query: ListQuery) -> Result<Page<Rule>, Error> {
 }
 
 #[derive(Serialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
 #[serde(remote = "Decision", rename_all = "snake_case")]
 enum DecisionName {
     SuperUser,
@@ -164,6 +166,7 @@ enum DecisionName {
 }
 
 #[derive(Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
 struct CheckQuery {
     principal: String,
     operation: Operation,
@@ -174,6 +177,7 @@ struct CheckQuery {
 }
 
 #[derive(Serialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema), schemars(rename = "AccessCheck"))]
 struct Checked {
     #[serde(with = "DecisionName")]
     decision: Decision,

@@ -11,7 +11,6 @@ mod users;
 
 use std::collections::BTreeMap;
 
-use axum::http::Method;
 use ottla_api::authorizer::{Operation, Resource};
 use ottla_client::acls::{self as kafka, ResourceType};
 use ottla_config::AuthorizerSettings;
@@ -23,8 +22,7 @@ use crate::error::{Error, sentence};
 use crate::router::{Access, Call, NoInput, Route};
 
 pub fn routes() -> Vec<Route> {
-    let summary = Route::json(
-        Method::GET,
+    let summary = Route::get(
         "access",
         "Describe the authorizer and the user's permissions on the cluster",
         Access::filtered_by(Operation::Describe, Resource::Cluster),
@@ -41,7 +39,7 @@ pub fn routes() -> Vec<Route> {
     modules.into_iter().flatten().collect()
 }
 
-fn on_cluster<I>(operation: Operation) -> Access<I> {
+fn on_cluster<I: 'static>(operation: Operation) -> Access<I> {
     Access::requires(operation, Resource::Cluster, |_| CLUSTER)
 }
 
@@ -51,6 +49,7 @@ fn invalid(message: impl AsRef<str>) -> Error {
 }
 
 #[derive(Serialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema), schemars(rename = "AccessSummary"))]
 struct Summary {
     has_authorizer: bool,
     allows_without_acls: Option<bool>,

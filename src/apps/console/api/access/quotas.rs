@@ -3,7 +3,6 @@
 use std::collections::BTreeMap;
 use std::net::IpAddr;
 
-use axum::http::Method;
 use ottla_api::authorizer::Operation::{AlterConfigs, DescribeConfigs};
 use ottla_client::quotas::{Quota, QuotaEntity, QuotaEntityKind};
 use ottla_client_operations::access::quotas::describe;
@@ -15,17 +14,12 @@ use crate::error::Error;
 use crate::router::{Access, Call, Change, Difference, Preview, Route, command};
 
 pub fn routes() -> Vec<Route> {
-    let list = Route::json(
-        Method::GET,
-        "quotas",
-        "List quotas",
-        on_cluster(DescribeConfigs),
-        list,
-    );
+    let list = Route::get("quotas", "List quotas", on_cluster(DescribeConfigs), list);
     Route::change::<Edit>().into_iter().chain([list]).collect()
 }
 
 #[derive(Clone, Copy, Default, Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
 #[serde(rename_all = "snake_case")]
 enum Column {
     #[default]
@@ -33,6 +27,7 @@ enum Column {
 }
 
 #[derive(Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
 struct ListQuery {
     /// With one of these, the list has only the quota of exactly this entity. An empty name selects the default.
     user: Option<String>,
@@ -63,6 +58,7 @@ async fn list(call: Call, query: ListQuery) -> Result<Page<Quota>, Error> {
 }
 
 #[derive(Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
 #[serde(deny_unknown_fields)]
 struct Edit {
     entity: QuotaEntity,

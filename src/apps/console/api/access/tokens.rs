@@ -1,6 +1,5 @@
 //! Delegation tokens. Their secrets never leave the node.
 
-use axum::http::Method;
 use ottla_base::ErrorCode;
 use ottla_client::ClientError;
 use ottla_client_operations::access::acl_text::user_name;
@@ -12,13 +11,7 @@ use crate::error::{Code, Error};
 use crate::router::{Access, Call, Change, Preview, Route, command};
 
 pub fn routes() -> Vec<Route> {
-    let list = Route::json(
-        Method::GET,
-        "tokens",
-        "List delegation tokens",
-        Access::in_process(),
-        list,
-    );
+    let list = Route::get("tokens", "List delegation tokens", Access::in_process(), list);
     Route::change::<Expire>().into_iter().chain([list]).collect()
 }
 
@@ -37,6 +30,7 @@ fn explain(error: ClientError) -> Error {
 }
 
 #[derive(Clone, Copy, Default, Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
 #[serde(rename_all = "snake_case")]
 enum Column {
     #[default]
@@ -45,6 +39,7 @@ enum Column {
 }
 
 #[derive(Serialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema), schemars(rename = "TokenRow"))]
 struct Row {
     #[serde(flatten)]
     token: Token,
@@ -67,6 +62,7 @@ async fn list(call: Call, paging: Paging<Column>) -> Result<Page<Row>, Error> {
 }
 
 #[derive(Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
 #[serde(deny_unknown_fields)]
 struct Expire {
     token: String,

@@ -2,7 +2,6 @@
 
 use std::collections::BTreeMap;
 
-use axum::http::Method;
 use ottla_api::authorizer::Operation::{Alter, Describe};
 use ottla_client::{count, join};
 use ottla_client_operations::access::acl_text::EVERYONE;
@@ -25,11 +24,12 @@ pub fn routes() -> Vec<Route> {
         Route::change::<Delete>(),
     ];
     let summary = "List the principals that have a SCRAM password or ACLs";
-    let list = Route::json(Method::GET, "users", summary, on_cluster(Describe), list);
+    let list = Route::get("users", summary, on_cluster(Describe), list);
     changes.into_iter().flatten().chain([list]).collect()
 }
 
 #[derive(Default, Serialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema), schemars(rename = "UserRow"))]
 pub struct User {
     pub principal: String,
     /// Empty if the user has no SCRAM password.
@@ -55,6 +55,7 @@ pub fn all(image: &Image) -> Vec<User> {
 }
 
 #[derive(Clone, Copy, Default, Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
 #[serde(rename_all = "snake_case")]
 enum Column {
     #[default]
@@ -111,6 +112,7 @@ impl Credentials {
 
 /// It has no `Debug` and no `Serialize`, so that the password cannot reach a log or a response.
 #[derive(Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
 #[serde(deny_unknown_fields)]
 struct Login {
     user: String,
@@ -167,6 +169,7 @@ async fn acls_of(call: &Call, name: &str) -> Result<Option<String>, Error> {
 }
 
 #[derive(Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
 #[serde(transparent)]
 struct Create(Login);
 
@@ -216,6 +219,7 @@ impl Change for Create {
 }
 
 #[derive(Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
 #[serde(transparent)]
 struct ChangePassword(Login);
 
@@ -262,6 +266,7 @@ impl Change for ChangePassword {
 }
 
 #[derive(Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
 #[serde(deny_unknown_fields)]
 struct Delete {
     user: String,

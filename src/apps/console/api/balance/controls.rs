@@ -25,6 +25,7 @@ const STOP_INTERVAL: Duration = Duration::from_millis(500);
 const EFFECTS_MAX: usize = 20;
 
 #[derive(Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
 #[serde(deny_unknown_fields)]
 pub struct Pause {
     is_paused: bool,
@@ -77,6 +78,7 @@ impl Change for Pause {
 }
 
 #[derive(Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
 #[serde(deny_unknown_fields)]
 pub struct Automate {
     /// Replaces the enabled kinds.
@@ -162,6 +164,7 @@ fn names<'a>(kinds: impl IntoIterator<Item = &'a Automation>, separator: &str) -
 }
 
 #[derive(Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
 #[serde(deny_unknown_fields)]
 pub struct Stop {}
 

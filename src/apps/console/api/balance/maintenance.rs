@@ -12,6 +12,7 @@ use crate::json::Long;
 use crate::router::{Access, Call, Change, Difference, Preview, command};
 
 #[derive(Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
 #[serde(deny_unknown_fields)]
 pub struct Begin {
     broker: i32,
@@ -92,6 +93,7 @@ impl Change for Begin {
 }
 
 #[derive(Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
 #[serde(deny_unknown_fields)]
 pub struct End {
     broker: u32,

@@ -10,7 +10,6 @@ mod status;
 
 use std::collections::BTreeMap;
 
-use axum::http::Method;
 use ottla_api::authorizer::Operation::{self, Alter, AlterConfigs, Describe, DescribeConfigs};
 use ottla_api::authorizer::Resource;
 use ottla_client::Client;
@@ -39,19 +38,19 @@ pub fn routes() -> Vec<Route> {
         Route::change::<maintenance::Begin>(),
         Route::change::<maintenance::End>(),
     ];
-    let status = Route::json(Method::GET, "balance", summary, may_observe(), status::get);
+    let status = Route::get("balance", summary, may_observe(), status::get);
     changes.into_iter().flatten().chain([status]).collect()
 }
 
 /// The handler must also use [`with_all_topics`].
-fn may_observe<I>() -> Access<I> {
+fn may_observe<I: 'static>() -> Access<I> {
     on_cluster(Describe)
         .and(on_cluster(DescribeConfigs))
         .and(Access::in_process())
 }
 
 /// The permissions for changing a key of the balancer.
-fn may_control<I>() -> Access<I> {
+fn may_control<I: 'static>() -> Access<I> {
     on_cluster(Alter).and(on_cluster(AlterConfigs))
 }
 
@@ -120,6 +119,7 @@ pub fn own_configs(call: &Call) -> Vec<(String, String)> {
 
 /// The maintenance and the decommissions of a broker.
 #[derive(Default, Serialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
 pub struct BrokerMarkers {
     maintenance_until_ms: Option<i64>,
     is_draining: bool,

@@ -137,6 +137,7 @@ fn rate_option(rate: Option<Long>) -> Option<String> {
 }
 
 #[derive(Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
 #[serde(deny_unknown_fields)]
 pub struct Rebalance {
     scope: Scope,
@@ -144,6 +145,7 @@ pub struct Rebalance {
 }
 
 #[derive(Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
 #[serde(rename_all = "snake_case")]
 enum Scope {
     All,
@@ -223,6 +225,7 @@ fn drain_difference(drain: Drain<'_>, old: &str, new: &str) -> Difference {
 }
 
 #[derive(Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
 #[serde(deny_unknown_fields)]
 pub struct Decommission {
     broker: i32,
@@ -275,6 +278,7 @@ impl Change for Decommission {
 }
 
 #[derive(Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
 #[serde(deny_unknown_fields)]
 pub struct CancelDecommission {
     broker: i32,
@@ -330,6 +334,7 @@ impl Change for CancelDecommission {
 }
 
 #[derive(Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
 #[serde(deny_unknown_fields)]
 pub struct SetReplicationFactor {
     topic: String,

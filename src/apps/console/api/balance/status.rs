@@ -10,7 +10,7 @@ use serde::Serialize;
 
 use super::{OBSERVE, require_driver, shortened, with_all_topics};
 use crate::error::{Code, Error, sentence};
-use crate::router::{Call, Gap, NoInput};
+use crate::router::{Call, NoInput, Omission};
 
 /// Maximum length of each list of moves. The balancer runs at most 500 at once.
 const MOVES_MAX: usize = 500;
@@ -18,6 +18,7 @@ const MOVES_MAX: usize = 500;
 const MESSAGES_MAX: usize = 20;
 
 #[derive(Serialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
 pub struct Balance {
     driver: Option<i32>,
     /// Why the driver fails, or why there is none.
@@ -34,11 +35,12 @@ pub struct Balance {
     drained: Vec<Drained>,
     #[serde(flatten)]
     work: Work,
-    gaps: Vec<Gap>,
+    omissions: Vec<Omission>,
 }
 
 /// A broker or log directory that has no replicas left.
 #[derive(Serialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
 struct Drained {
     broker: i32,
     log_dir: Option<String>,
@@ -46,6 +48,7 @@ struct Drained {
 }
 
 #[derive(Serialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
 struct Work {
     brokers: Vec<BrokerBalance>,
     /// Time for the planned copies at the maximum rates.
@@ -58,12 +61,14 @@ struct Work {
 
 /// The start of a list, and its length.
 #[derive(Serialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema), schemars(inline))]
 struct First<T> {
     items: Vec<T>,
     total: usize,
 }
 
 #[derive(Serialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
 struct Obstacle {
     /// `None` if only the driver knows the obstacle.
     cause: Option<String>,
@@ -80,12 +85,12 @@ pub async fn get(call: Call, _: NoInput) -> Result<Balance, Error> {
         Ok((progress, drained))
     })
     .await?;
-    let gaps = progress.unresponsive.iter().map(|(id, why)| {
+    let omissions = progress.unresponsive.iter().map(|(id, why)| {
         let error = Error::new(Code::Unavailable, sentence(why));
-        call.gap("sizes", Some(*id), None, error)
+        call.omission("sizes", Some(*id), None, error)
     });
     Ok(Balance {
-        gaps: gaps.collect(),
+        omissions: omissions.collect(),
         remaining_moves: progress.remaining_moves(),
         remaining_bytes: progress.remaining_bytes(),
         deviation_percent: progress.deviation_percent(),

@@ -7,7 +7,6 @@ mod telemetry;
 use std::collections::BTreeSet;
 use std::time::Duration;
 
-use axum::http::Method;
 use ottla_api::authorizer::Operation::{Describe, DescribeConfigs};
 use ottla_api::authorizer::Resource;
 use ottla_client::Client;
@@ -20,7 +19,7 @@ use self::refusals::RefusalRow;
 pub use self::telemetry::remove_expired_subscriptions;
 use super::paging::{Page, Paging, SortKey};
 use crate::error::{Code, Error};
-use crate::router::{Access, Call, Gap, Route};
+use crate::router::{Access, Call, Omission, Route};
 
 /// Maximum number of topics that a row of the list names, and of refusals beside an application or a topic.
 const NAMED_TOPICS_MAX: usize = 3;
@@ -30,14 +29,8 @@ const SEARCH_WAIT_MAX: Duration = Duration::from_secs(1);
 pub fn routes() -> Vec<Route> {
     let with_subscription = access().and(Access::filtered_by(DescribeConfigs, Resource::Cluster));
     let mut routes = vec![
-        Route::json(Method::GET, "clients", "List applications", access(), list),
-        Route::json(
-            Method::GET,
-            "client",
-            "Describe an application",
-            with_subscription,
-            get,
-        ),
+        Route::get("clients", "List applications", access(), list),
+        Route::get("client", "Describe an application", with_subscription, get),
         refusals::route(),
         producers::route(),
     ];
@@ -47,7 +40,7 @@ pub fn routes() -> Vec<Route> {
 }
 
 /// Returns the checks of a route that consists of client data.
-fn access<I>() -> Access<I> {
+fn access<I: 'static>() -> Access<I> {
     Access::requires(Describe, Resource::Cluster, |_| CLUSTER)
         .and(Access::filtered_by(Describe, Resource::Topic))
         .and(Access::filtered_by(Describe, Resource::Group))
@@ -61,6 +54,7 @@ fn has_client_id(application: &Application, id: &str) -> bool {
 
 /// The fields that identify an application in a table.
 #[derive(Serialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
 struct Identity {
     principal: Option<String>,
     client_id: Option<String>,
@@ -87,6 +81,7 @@ impl Identity {
 }
 
 #[derive(Serialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema), schemars(rename = "ApplicationRow"))]
 struct Row {
     #[serde(flatten)]
     identity: Identity,
@@ -102,6 +97,7 @@ struct Row {
 
 /// The writes or the reads of an application.
 #[derive(Serialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
 struct Traffic {
     bytes_per_second: f64,
     topic_count: usize,
@@ -171,6 +167,7 @@ impl Row {
 }
 
 #[derive(Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
 struct ListQuery {
     principal: Option<String>,
     client_id: Option<String>,
@@ -179,6 +176,7 @@ struct ListQuery {
 }
 
 #[derive(Clone, Copy, Default, Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
 #[serde(rename_all = "snake_case")]
 enum Column {
     #[default]
@@ -195,7 +193,7 @@ async fn list(call: Call, query: ListQuery) -> Result<Page<Row>, Error> {
         rebalances: true,
         ..Query::default()
     };
-    let (activity, gaps) = call.activity(&call.client().await?, &wanted).await?;
+    let (activity, omissions) = call.activity(&call.client().await?, &wanted).await?;
     call.blocking(move |_| {
         let (applications, paging) = (activity.applications.into_iter(), &query.paging);
         let selected = applications.filter(|ApplicationWithHints { application, .. }| {
@@ -209,24 +207,26 @@ async fn list(call: Call, query: ListQuery) -> Result<Page<Row>, Error> {
             .map(|one| Row::new(one, paging))
             .filter(|row| row.matches(paging));
         let page = paging.page(rows.collect(), |row: &Row| row.sort_key(paging.column()));
-        Page { gaps, ..page }
+        Page { omissions, ..page }
     })
     .await
 }
 
 #[derive(Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
 struct Named {
     principal: String,
     client_id: String,
 }
 
 #[derive(Serialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema), schemars(rename = "ApplicationDetails"))]
 struct Details {
     application: ApplicationWithHints,
     produce_latency_ms: Option<f64>,
     refusals: Vec<RefusalRow>,
     collection: telemetry::Collection,
-    gaps: Vec<Gap>,
+    omissions: Vec<Omission>,
 }
 
 async fn get(call: Call, named: Named) -> Result<Details, Error> {
@@ -236,13 +236,13 @@ async fn get(call: Call, named: Named) -> Result<Details, Error> {
         rebalances: true,
         ..Query::default()
     };
-    let (activity, gaps) = call.activity(&call.client().await?, &wanted).await?;
+    let (activity, omissions) = call.activity(&call.client().await?, &wanted).await?;
     let found = activity.applications.into_iter().find(|one| {
         one.application.principal.as_ref() == Some(&named.principal)
             && has_client_id(&one.application, &named.client_id)
     });
     let Some(found) = found else {
-        let scope = if gaps.is_empty() {
+        let scope = if omissions.is_empty() {
             "broker"
         } else {
             "broker with client data"
@@ -263,27 +263,27 @@ async fn get(call: Call, named: Named) -> Result<Details, Error> {
             .collect(),
         collection: telemetry::Collection::of(&call, application.client_id.as_deref().unwrap_or_default()),
         application: found,
-        gaps,
+        omissions,
     })
 }
 
 /// Returns the principal and the client id of each application, for the quick search. It is empty without Describe on the
 /// cluster.
-pub async fn client_names(call: &Call, client: &Client) -> (Vec<(String, String)>, Vec<Gap>) {
+pub async fn client_names(call: &Call, client: &Client) -> (Vec<(String, String)>, Vec<Omission>) {
     let wanted = Query {
         applications: true,
         ..Query::default()
     };
     match timeout(SEARCH_WAIT_MAX, call.activity(client, &wanted)).await {
-        Ok(Ok((activity, mut gaps))) => {
+        Ok(Ok((activity, mut omissions))) => {
             // Each search would repeat that an Apache Kafka broker has no client data.
-            gaps.retain(|gap| gap.code != Code::Unsupported);
+            omissions.retain(|omission| omission.code != Code::Unsupported);
             let applications = activity.applications.into_iter().map(|one| one.application);
             (
                 applications
                     .filter_map(|one| one.principal.zip(one.client_id))
                     .collect(),
-                gaps,
+                omissions,
             )
         }
         Ok(Err(_)) => (Vec::new(), Vec::new()),
@@ -292,7 +292,7 @@ pub async fn client_names(call: &Call, client: &Client) -> (Vec<(String, String)
                 Code::Unavailable,
                 "Clients are missing, because a broker does not respond.",
             );
-            (Vec::new(), vec![call.gap("client data", None, None, error)])
+            (Vec::new(), vec![call.omission("client data", None, None, error)])
         }
     }
 }

@@ -2,7 +2,6 @@
 
 use std::collections::BTreeMap;
 
-use axum::http::Method;
 use futures::future::join_all;
 use ottla_api::authorizer::Operation::{Describe, Read};
 use ottla_api::authorizer::Resource;
@@ -15,7 +14,7 @@ use super::refusals::RefusalRow;
 use super::{Identity, REFUSALS_MAX};
 use crate::api::topics::find;
 use crate::error::{Code, Error};
-use crate::router::{Access, Call, Gap, Route};
+use crate::router::{Access, Call, Omission, Route};
 
 /// Maximum number of partitions whose producer ids are requested, and of the rows of each list.
 const PARTITIONS_MAX: usize = 200;
@@ -25,21 +24,17 @@ pub(super) fn route() -> Route {
     let access = Access::<Named>::requires(Describe, Resource::Topic, |named| &named.topic)
         .and(Access::filtered_by(Describe, Resource::Cluster))
         .and(Access::filtered_by(Read, Resource::Topic));
-    Route::json(
-        Method::GET,
-        "topic/producers",
-        "List the producers of a topic",
-        access,
-        list,
-    )
+    Route::get("topic/producers", "List the producers of a topic", access, list)
 }
 
 #[derive(Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
 struct Named {
     topic: String,
 }
 
 #[derive(Serialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
 struct Producers {
     /// The latest first.
     producers: Vec<Producer>,
@@ -48,10 +43,11 @@ struct Producers {
     unobserved_partitions: usize,
     /// The producers of these partitions, the latest first.
     producer_ids: Vec<ProducerId>,
-    gaps: Vec<Gap>,
+    omissions: Vec<Omission>,
 }
 
 #[derive(Serialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
 struct Producer {
     #[serde(flatten)]
     identity: Identity,
@@ -63,6 +59,7 @@ struct Producer {
 }
 
 #[derive(Serialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
 struct ProducerId {
     producer_id: i64,
     partitions: Vec<i32>,
@@ -96,7 +93,7 @@ async fn list(call: Call, named: Named) -> Result<Producers, Error> {
         topic: Some(named.topic),
         ..Query::default()
     };
-    let (activity, mut gaps) = call.activity_or_gap(&client, &wanted, "client data").await;
+    let (activity, mut omissions) = call.activity_or_omission(&client, &wanted, "client data").await;
     let has_data = |id: i32| activity.brokers.iter().any(|broker| broker.broker == id);
     // A second request to a broker that has failed would only delay the page.
     let has_failed = |id: i32| {
@@ -115,7 +112,7 @@ async fn list(call: Call, named: Named) -> Result<Producers, Error> {
     let leaders: Vec<(i32, i32)> = reachable.map(|(index, state)| (*index, state.leader)).collect();
     let unobserved_partitions = unobserved.count();
     let (producer_ids, failure) = producer_ids(&call, &client, &topic.name, &leaders).await;
-    gaps.extend(failure.map(|error| call.gap("producer ids", None, None, error)));
+    omissions.extend(failure.map(|error| call.omission("producer ids", None, None, error)));
     let mut producers: Vec<Producer> = activity
         .applications
         .into_iter()
@@ -128,7 +125,7 @@ async fn list(call: Call, named: Named) -> Result<Producers, Error> {
             Code::Unavailable,
             format!("Only the latest {ROWS_MAX} producers are listed."),
         );
-        gaps.push(call.gap("producers", None, None, error));
+        omissions.push(call.omission("producers", None, None, error));
     }
     let refusals = activity.refusals.into_iter().take(REFUSALS_MAX);
     Ok(Producers {
@@ -136,7 +133,7 @@ async fn list(call: Call, named: Named) -> Result<Producers, Error> {
         refusals: refusals.map(|one| RefusalRow::new(&call, one)).collect(),
         unobserved_partitions,
         producer_ids,
-        gaps,
+        omissions,
     })
 }
 

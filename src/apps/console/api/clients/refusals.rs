@@ -2,7 +2,6 @@
 
 use std::cmp::Reverse;
 
-use axum::http::Method;
 use ottla_activity::ResourceKind;
 use ottla_api::Ctx;
 use ottla_api::authorizer::{Operation, Resource};
@@ -31,10 +30,11 @@ const OPERATIONS: [Operation; 13] = [
 
 pub(super) fn route() -> Route {
     let summary = "List refused connections and requests";
-    Route::json(Method::GET, "refusals", summary, super::access(), list)
+    Route::get("refusals", summary, super::access(), list)
 }
 
 #[derive(Serialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
 pub(super) struct RefusalRow {
     #[serde(flatten)]
     refusal: BrokerRefusal,
@@ -80,6 +80,7 @@ fn is_allowed_now(call: &Call, Refusal { client, cause, .. }: &Refusal) -> Optio
 }
 
 #[derive(Clone, Copy, Default, Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
 #[serde(rename_all = "snake_case")]
 enum Column {
     #[default]
@@ -89,6 +90,7 @@ enum Column {
 }
 
 #[derive(Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
 struct ListQuery {
     topic: Option<String>,
     /// Selects the refusals by the authorizer.
@@ -105,7 +107,7 @@ async fn list(call: Call, query: ListQuery) -> Result<Page<RefusalRow>, Error> {
         topic: query.topic,
         ..Query::default()
     };
-    let (mut activity, gaps) = call.activity(&call.client().await?, &wanted).await?;
+    let (mut activity, omissions) = call.activity(&call.client().await?, &wanted).await?;
     call.blocking(move |call| {
         if query.only_denials {
             activity
@@ -135,7 +137,7 @@ async fn list(call: Call, query: ListQuery) -> Result<Page<RefusalRow>, Error> {
                 .collect(),
             total: page.total,
             offset: page.offset,
-            gaps,
+            omissions,
         }
     })
     .await

@@ -92,6 +92,7 @@ fn pattern(client_id: &str) -> String {
 
 /// The state of the collection for one client id.
 #[derive(Serialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
 pub(super) struct Collection {
     /// Why the user cannot start or stop it.
     denied: Option<String>,
@@ -125,12 +126,13 @@ fn check_enabled(call: &Call) -> Result<(), Error> {
 }
 
 /// Both changes reveal whether a subscription exists.
-fn access<I>() -> Access<I> {
+fn access<I: 'static>() -> Access<I> {
     let requires = |operation| Access::requires(operation, Resource::Cluster, |_| CLUSTER);
     requires(Operation::AlterConfigs).and(requires(Operation::DescribeConfigs))
 }
 
 #[derive(Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
 #[serde(deny_unknown_fields)]
 pub(super) struct Collect {
     client_id: String,
@@ -213,6 +215,7 @@ impl Change for Collect {
 }
 
 #[derive(Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
 #[serde(deny_unknown_fields)]
 pub(super) struct Stop {
     client_id: String,

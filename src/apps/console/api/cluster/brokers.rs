@@ -2,7 +2,6 @@
 
 use std::collections::BTreeMap;
 
-use axum::http::Method;
 use ottla_api::authorizer::Operation::{self, Alter, AlterConfigs, Describe, DescribeConfigs};
 use ottla_api::authorizer::Resource;
 use ottla_client_operations::cluster::{self, Feature, QuorumMember};
@@ -24,22 +23,19 @@ const OPERATIONS: [(Operation, &str); 3] = [
 
 pub fn routes() -> Vec<Route> {
     let mut routes = vec![
-        Route::json(
-            Method::GET,
+        Route::get(
             "cluster",
             "List the brokers with their numbers of replicas and leaders",
             on_cluster(Describe).and(Access::filtered_by(DescribeConfigs, Resource::Cluster)),
             list,
         ),
-        Route::json(
-            Method::GET,
+        Route::get(
             "cluster/quorum",
             "Describe the controller quorum",
             on_cluster(Describe),
             quorum,
         ),
-        Route::json(
-            Method::GET,
+        Route::get(
             "cluster/features",
             "List the feature levels",
             Access::in_process(),
@@ -51,6 +47,7 @@ pub fn routes() -> Vec<Route> {
 }
 
 #[derive(Serialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
 struct Brokers {
     brokers: Vec<Broker>,
     /// The active controller, according to this node.
@@ -62,6 +59,7 @@ struct Brokers {
 }
 
 #[derive(Serialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
 struct Broker {
     id: i32,
     rack: Option<String>,
@@ -74,6 +72,7 @@ struct Broker {
 }
 
 #[derive(Serialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema), schemars(rename = "RegistrationState"))]
 #[serde(rename_all = "snake_case")]
 enum BrokerState {
     Active,
@@ -83,6 +82,7 @@ enum BrokerState {
 
 /// Numbers of a broker's partitions.
 #[derive(Default, Serialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
 struct Load {
     replicas: usize,
     leaders: usize,
@@ -144,6 +144,7 @@ fn brokers(call: &Call) -> Brokers {
 }
 
 #[derive(Serialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
 struct Quorum {
     leader_epoch: i32,
     high_watermark: i64,
@@ -160,11 +161,13 @@ async fn quorum(call: Call, _: NoInput) -> Result<Quorum, Error> {
 }
 
 #[derive(Serialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
 struct Features {
     features: Vec<FeatureRow>,
 }
 
 #[derive(Serialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
 struct FeatureRow {
     #[serde(flatten)]
     feature: Feature,
@@ -184,6 +187,7 @@ async fn features(call: Call, _: NoInput) -> Result<Features, Error> {
 }
 
 #[derive(Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
 #[serde(deny_unknown_fields)]
 struct Unregister {
     broker: i32,

@@ -1,6 +1,5 @@
 //! The check of `ottla cluster health`, with the topics from the metadata of this node.
 
-use axum::http::Method;
 use ottla_api::authorizer::Operation::{Describe, DescribeConfigs};
 use ottla_api::authorizer::Resource;
 use ottla_api::configs::{dynamic_configs, effective};
@@ -23,10 +22,11 @@ pub fn routes() -> Vec<Route> {
         .and(Access::filtered_by(Describe, Resource::Topic))
         .and(Access::filtered_by(DescribeConfigs, Resource::Topic));
     let summary = "Find problems, and the nodes that cannot be stopped safely";
-    vec![Route::json(Method::GET, "cluster/health", summary, access, check)]
+    vec![Route::get("cluster/health", summary, access, check)]
 }
 
 #[derive(Serialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema), schemars(rename = "Health"))]
 struct Checked {
     /// Number of active brokers.
     brokers: usize,
@@ -39,6 +39,7 @@ struct Checked {
 }
 
 #[derive(Serialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
 struct ProblemRow {
     kind: ProblemKind,
     message: String,

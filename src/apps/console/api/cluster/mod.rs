@@ -28,7 +28,7 @@ pub fn routes() -> Vec<Route> {
     modules.into_iter().flatten().collect()
 }
 
-pub(super) fn on_cluster<I>(operation: Operation) -> Access<I> {
+pub(super) fn on_cluster<I: 'static>(operation: Operation) -> Access<I> {
     Access::requires(operation, Resource::Cluster, |_| CLUSTER)
 }
 

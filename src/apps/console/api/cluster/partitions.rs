@@ -2,7 +2,6 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use axum::http::Method;
 use futures::future::join_all;
 use ottla_api::authorizer::Operation::{Alter, Describe};
 use ottla_api::authorizer::Resource;
@@ -15,7 +14,7 @@ use serde::{Deserialize, Serialize};
 use super::{on_cluster, topics_with};
 use crate::api::topics::find;
 use crate::error::{Code, Error, sentence};
-use crate::router::{Access, Call, Change, Difference, Gap, NoInput, Preview, Route, command};
+use crate::router::{Access, Call, Change, Difference, NoInput, Omission, Preview, Route, command};
 
 /// Maximum number of partitions that a preview and its audit line list.
 const DIFFERENCES_MAX: usize = 200;
@@ -23,19 +22,13 @@ const DIFFERENCES_MAX: usize = 200;
 pub fn routes() -> Vec<Route> {
     let access = on_cluster(Describe).and(Access::filtered_by(Describe, Resource::Topic));
     let summary = "List the reassignments in progress";
-    let mut routes = vec![Route::json(
-        Method::GET,
-        "cluster/reassignments",
-        summary,
-        access,
-        list,
-    )];
+    let mut routes = vec![Route::get("cluster/reassignments", summary, access, list)];
     routes.extend(Route::change::<ElectLeaders>());
     routes.extend(Route::change::<Cancel>());
     routes
 }
 
-fn may_change<I>() -> Access<I> {
+fn may_change<I: 'static>() -> Access<I> {
     on_cluster(Alter)
         .and(Access::filtered_by(Describe, Resource::Cluster))
         .and(Access::filtered_by(Describe, Resource::Topic))
@@ -43,6 +36,7 @@ fn may_change<I>() -> Access<I> {
 
 /// The topic that a change concerns. `None` stands for all topics.
 #[derive(Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
 struct Scope(Option<String>);
 
 impl Scope {
@@ -75,12 +69,14 @@ async fn visible_moves(call: &Call, client: &Client, topics: &[String]) -> Resul
 }
 
 #[derive(Serialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
 struct Reassignments {
     moves: Vec<Progress>,
-    gaps: Vec<Gap>,
+    omissions: Vec<Omission>,
 }
 
 #[derive(Serialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema), schemars(rename = "Reassignment"))]
 struct Progress {
     #[serde(flatten)]
     moving: Moving,
@@ -102,14 +98,14 @@ async fn list(call: Call, _: NoInput) -> Result<Reassignments, Error> {
         .iter()
         .map(|id| log_dirs::usage(&client, id, &[]))
         .collect();
-    let (mut sizes, mut gaps) = (BTreeMap::new(), Vec::new());
+    let (mut sizes, mut omissions) = (BTreeMap::new(), Vec::new());
     for (&[broker], usage) in brokers.iter().zip(join_all(requests).await) {
         match usage {
             Ok((_, replicas)) => {
                 let current = replicas.into_iter().filter(|replica| !replica.future);
                 sizes.extend(current.map(|one| ((one.topic, one.partition, broker), one.bytes)));
             }
-            Err(error) => gaps.push(call.gap("sizes", Some(broker), None, error.into())),
+            Err(error) => omissions.push(call.omission("sizes", Some(broker), None, error.into())),
         }
     }
     let moves = moves.into_iter().map(|moving| {
@@ -128,11 +124,12 @@ async fn list(call: Call, _: NoInput) -> Result<Reassignments, Error> {
     });
     Ok(Reassignments {
         moves: moves.collect(),
-        gaps,
+        omissions,
     })
 }
 
 #[derive(Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
 #[serde(deny_unknown_fields)]
 struct ElectLeaders {
     topic: Scope,
@@ -202,6 +199,7 @@ impl Change for ElectLeaders {
 }
 
 #[derive(Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
 #[serde(deny_unknown_fields)]
 struct Cancel {
     topic: Scope,

@@ -2,7 +2,6 @@
 
 use std::time::Duration;
 
-use axum::http::Method;
 use futures::future::join_all;
 use ottla_activity::Certificate;
 use ottla_api::authorizer::Operation::Describe;
@@ -15,7 +14,7 @@ use tokio::time::timeout;
 
 use super::{is_fenced, on_cluster};
 use crate::error::Error;
-use crate::router::{Access, Call, Gap, Route};
+use crate::router::{Access, Call, Omission, Route};
 
 const RESPONSE_WAIT_MAX: Duration = Duration::from_secs(3);
 const LARGEST_TOPICS_MAX: usize = 8;
@@ -23,22 +22,25 @@ const LARGEST_TOPICS_MAX: usize = 8;
 pub fn routes() -> Vec<Route> {
     let access = on_cluster(Describe).and(Access::filtered_by(Describe, Resource::Topic));
     let summary = "Return the version, disks and certificates of the active brokers";
-    vec![Route::json(Method::GET, "cluster/reports", summary, access, list)]
+    vec![Route::get("cluster/reports", summary, access, list)]
 }
 
 #[derive(Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
 struct Selection {
     /// `None` for all brokers.
     broker: Option<i32>,
 }
 
 #[derive(Serialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
 struct Reports {
     reports: Vec<Report>,
-    gaps: Vec<Gap>,
+    omissions: Vec<Omission>,
 }
 
 #[derive(Default, Serialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema), schemars(rename = "BrokerReport"))]
 struct Report {
     broker: i32,
     product: Option<Product>,
@@ -51,6 +53,7 @@ struct Report {
 }
 
 #[derive(Serialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
 struct Repairs {
     /// Segments that the broker has repaired since it started.
     repaired_segments: u64,
@@ -60,6 +63,7 @@ struct Repairs {
 }
 
 #[derive(Serialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
 #[serde(rename_all = "snake_case")]
 enum Product {
     Ottla,
@@ -78,15 +82,16 @@ async fn list(call: Call, selection: Selection) -> Result<Reports, Error> {
             requests.push(report(&call, &client, broker.id));
         }
     }
-    let (reports, gaps): (Vec<Report>, Vec<Option<Gap>>) = join_all(requests).await.into_iter().unzip();
+    let (reports, omissions): (Vec<Report>, Vec<Option<Omission>>) =
+        join_all(requests).await.into_iter().unzip();
     Ok(Reports {
         reports,
-        gaps: gaps.into_iter().flatten().collect(),
+        omissions: omissions.into_iter().flatten().collect(),
     })
 }
 
-/// Returns at most one gap, because the requests usually fail for the same reason.
-async fn report(call: &Call, client: &Client, broker: i32) -> (Report, Option<Gap>) {
+/// Returns at most one omission, because the requests usually fail for the same reason.
+async fn report(call: &Call, client: &Client, broker: i32) -> (Report, Option<Omission>) {
     let (query, brokers) = (log_dirs::history_query(), [broker]);
     let (activity, usage, repairs) = tokio::join!(
         client.activity(broker, &query, RESPONSE_WAIT_MAX),
@@ -103,7 +108,7 @@ async fn report(call: &Call, client: &Client, broker: i32) -> (Report, Option<Ga
         }),
         ..Report::default()
     };
-    let (mut history, mut gap) = (Vec::new(), None);
+    let (mut history, mut omission) = (Vec::new(), None);
     match activity {
         Ok(Some(activity)) => {
             report.product = Some(Product::Ottla);
@@ -116,7 +121,7 @@ async fn report(call: &Call, client: &Client, broker: i32) -> (Report, Option<Ga
             report.product = Some(Product::ApacheKafka);
             report.version = kafka_release(call, broker);
         }
-        Err(error) => gap = Some(call.gap("version", Some(broker), None, error.into())),
+        Err(error) => omission = Some(call.omission("version", Some(broker), None, error.into())),
     }
     match usage {
         Ok((mut directories, replicas)) => {
@@ -128,9 +133,9 @@ async fn report(call: &Call, client: &Client, broker: i32) -> (Report, Option<Ga
             let visible = topics.filter(|usage| call.allows(Describe, Resource::Topic, &usage.topic));
             report.largest_topics = Some(visible.take(LARGEST_TOPICS_MAX).collect());
         }
-        Err(error) => gap = Some(call.gap("disks", Some(broker), None, error.into())),
+        Err(error) => omission = Some(call.omission("disks", Some(broker), None, error.into())),
     }
-    (report, gap)
+    (report, omission)
 }
 
 /// Returns a release such as `4.3`. Apache Kafka reports no version, but registers its highest `metadata.version`.

@@ -2,7 +2,6 @@
 
 use std::collections::BTreeMap;
 
-use axum::http::Method;
 use ottla_api::authorizer::Operation::{AlterConfigs, DescribeConfigs};
 use ottla_api::authorizer::Resource;
 use ottla_client::configs::{ConfigEntry, ConfigResource, ConfigSource, ResourceKind};
@@ -19,15 +18,13 @@ const HIDDEN: &str = "(hidden)";
 
 pub fn routes() -> Vec<Route> {
     let mut routes = vec![
-        Route::json(
-            Method::GET,
+        Route::get(
             "cluster/settings",
             "List the settings of a broker",
             on_cluster(DescribeConfigs),
             settings,
         ),
-        Route::json(
-            Method::GET,
+        Route::get(
             "cluster/loggers",
             "List the log levels of a broker",
             on_cluster(DescribeConfigs),
@@ -40,6 +37,7 @@ pub fn routes() -> Vec<Route> {
 }
 
 #[derive(Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
 struct OfBroker {
     broker: i32,
 }
@@ -61,11 +59,13 @@ async fn describe(call: &Call, kind: ResourceKind, id: i32) -> Result<Vec<Config
 }
 
 #[derive(Serialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema), schemars(inline))]
 struct SettingList {
     settings: Vec<Setting>,
 }
 
 #[derive(Serialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema), schemars(rename = "BrokerSetting"))]
 struct Setting {
     name: String,
     value: Option<String>,
@@ -117,11 +117,13 @@ fn setting(entry: ConfigEntry) -> Setting {
 }
 
 #[derive(Serialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
 struct LoggerList {
     loggers: Vec<Logger>,
 }
 
 #[derive(Serialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
 struct Logger {
     name: String,
     level: Option<String>,
@@ -141,7 +143,7 @@ async fn loggers(call: Call, of: OfBroker) -> Result<LoggerList, Error> {
 /// New values by key. `None` resets a setting.
 type Values = Vec<(String, Option<String>)>;
 
-fn may_change<I>() -> Access<I> {
+fn may_change<I: 'static>() -> Access<I> {
     on_cluster(AlterConfigs).and(Access::filtered_by(DescribeConfigs, Resource::Cluster))
 }
 
@@ -165,6 +167,7 @@ fn commands(resource: &str, differences: &[Difference]) -> String {
 }
 
 #[derive(Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
 #[serde(deny_unknown_fields)]
 struct EditSettings {
     /// `None` for the default of all brokers.
@@ -264,6 +267,7 @@ impl Change for EditSettings {
 }
 
 #[derive(Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
 #[serde(deny_unknown_fields)]
 struct SetLogLevel {
     broker: i32,

@@ -2,7 +2,6 @@
 
 use std::time::Duration;
 
-use axum::http::Method;
 use ottla_api::authorizer::Operation::{Alter, Describe, Read, Write};
 use ottla_api::authorizer::Resource;
 use ottla_base::TopicPartition;
@@ -16,7 +15,7 @@ use super::{on_cluster, topics_with};
 use crate::api::partition_figures::offline_coordinators;
 use crate::error::{Code, Error};
 use crate::json::Long;
-use crate::router::{Access, Call, Change, Difference, Gap, NoInput, Preview, Route, command};
+use crate::router::{Access, Call, Change, Difference, NoInput, Omission, Preview, Route, command};
 
 pub fn routes() -> Vec<Route> {
     let of_open = Access::filtered_by(Describe, Resource::TransactionalId)
@@ -24,15 +23,13 @@ pub fn routes() -> Vec<Route> {
     let of_hanging = Access::filtered_by(Read, Resource::Topic)
         .and(Access::filtered_by(Describe, Resource::TransactionalId));
     let mut routes = vec![
-        Route::json(
-            Method::GET,
+        Route::get(
             "cluster/transactions",
             "List the open transactions",
             of_open,
             open,
         ),
-        Route::json(
-            Method::GET,
+        Route::get(
             "cluster/transactions/hanging",
             "List the transactions that no coordinator will end",
             of_hanging,
@@ -45,27 +42,30 @@ pub fn routes() -> Vec<Route> {
 }
 
 #[derive(Serialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema), schemars(inline))]
 struct List<T> {
     transactions: Vec<T>,
-    gaps: Vec<Gap>,
+    omissions: Vec<Omission>,
 }
 
-fn gaps(call: &Call, subject: &'static str, failures: Vec<(i32, OperationError)>) -> Vec<Gap> {
-    let gap = |(broker, error): (i32, OperationError)| call.gap(subject, Some(broker), None, error.into());
+fn omissions(call: &Call, subject: &'static str, failures: Vec<(i32, OperationError)>) -> Vec<Omission> {
+    let omission =
+        |(broker, error): (i32, OperationError)| call.omission(subject, Some(broker), None, error.into());
     failures
         .into_iter()
-        .map(gap)
-        .chain(coordinator_gap(call))
+        .map(omission)
+        .chain(coordinator_omission(call))
         .collect()
 }
 
 /// ListTransactions reports no error for the transactions of an offline coordinator.
-fn coordinator_gap(call: &Call) -> Option<Gap> {
+fn coordinator_omission(call: &Call) -> Option<Omission> {
     let message = "A transaction coordinator is offline. Its transactions can seem to hang, but it may still commit them.";
     offline_coordinators(call, TRANSACTION_STATE_TOPIC, "transactions", message)
 }
 
 #[derive(Serialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema), schemars(rename = "TransactionRow"))]
 struct Open {
     transactional_id: String,
     state: String,
@@ -78,6 +78,7 @@ struct Open {
 }
 
 #[derive(Serialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
 struct Partition {
     topic: String,
     partition: i32,
@@ -114,16 +115,18 @@ async fn open(call: Call, _: NoInput) -> Result<List<Open>, Error> {
     });
     Ok(List {
         transactions: rows.collect(),
-        gaps: gaps(&call, "open transactions", found.failures),
+        omissions: omissions(&call, "open transactions", found.failures),
     })
 }
 
 #[derive(Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
 struct HangingQuery {
     min_age_ms: Option<u32>,
 }
 
 #[derive(Serialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema), schemars(rename = "HangingTransaction"))]
 struct Hanging {
     #[serde(flatten)]
     partition: Partition,
@@ -147,7 +150,7 @@ async fn hanging(call: Call, query: HangingQuery) -> Result<List<Hanging>, Error
         last_record_ms: open.producer.last_timestamp,
     });
     let transactions = rows.collect();
-    let mut gaps = gaps(&call, "hanging transactions", found.failures);
+    let mut omissions = omissions(&call, "hanging transactions", found.failures);
     let partitions = topics.iter().flat_map(|topic| &topic.partitions);
     let offline = partitions.filter(|partition| partition.leader.is_none()).count();
     if offline > 0 {
@@ -155,12 +158,16 @@ async fn hanging(call: Call, query: HangingQuery) -> Result<List<Hanging>, Error
             Code::Unavailable,
             "Partitions without a leader were not searched.",
         );
-        gaps.push(call.gap("hanging transactions", None, Some(offline), error));
+        omissions.push(call.omission("hanging transactions", None, Some(offline), error));
     }
-    Ok(List { transactions, gaps })
+    Ok(List {
+        transactions,
+        omissions,
+    })
 }
 
 #[derive(Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
 #[serde(deny_unknown_fields)]
 struct Abort {
     transactional_id: String,
@@ -221,6 +228,7 @@ impl Change for Abort {
 }
 
 #[derive(Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
 #[serde(deny_unknown_fields)]
 struct AbortHanging {
     topic: String,
@@ -251,8 +259,8 @@ impl Change for AbortHanging {
             TopicPartition::new(self.topic.as_str(), self.partition),
             self.start_offset,
         );
-        if let Some(gap) = coordinator_gap(call) {
-            return Err(Error::new(gap.code, gap.message));
+        if let Some(omission) = coordinator_omission(call) {
+            return Err(Error::new(omission.code, omission.message));
         }
         let client = call.client().await?;
         let open = transactions::starting_at(&client, partition, offset).await?;

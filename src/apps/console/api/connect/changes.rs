@@ -13,6 +13,7 @@ use crate::error::{Code, Error};
 use crate::router::{Access, Call, Change, Difference, Preview, curl};
 
 #[derive(Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
 #[serde(deny_unknown_fields)]
 pub struct Operate {
     cluster: String,
@@ -161,6 +162,7 @@ impl Change for Operate {
 }
 
 #[derive(Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
 #[serde(deny_unknown_fields)]
 pub struct SetOffset {
     cluster: String,

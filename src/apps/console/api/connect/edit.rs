@@ -13,6 +13,7 @@ use crate::error::{Code, Error, sentence};
 use crate::router::{Access, Call, Change, Difference, Preview, curl};
 
 #[derive(Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
 #[serde(deny_unknown_fields)]
 pub struct Create {
     cluster: String,
@@ -70,6 +71,7 @@ impl Change for Create {
 }
 
 #[derive(Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
 #[serde(deny_unknown_fields)]
 pub struct Edit {
     cluster: String,

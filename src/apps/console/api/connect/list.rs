@@ -12,7 +12,7 @@ use super::hidden::HiddenTopics;
 use super::{Denials, sink_group, total_lag};
 use crate::api::paging::{Page, Paging, SortKey};
 use crate::error::Error;
-use crate::router::{Call, Gap};
+use crate::router::{Call, Omission};
 
 /// Time for which the list of connectors waits for a worker, and time for which other pages wait.
 const LIST_WAIT_MAX: Duration = Duration::from_secs(3);
@@ -22,6 +22,7 @@ const FAILURE_CHARS_MAX: usize = 300;
 
 /// A connector, with only those topics and groups that the user may describe.
 #[derive(Serialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema), schemars(rename = "ConnectorSummary"))]
 pub struct Summary {
     /// Name of the Connect cluster.
     pub cluster: String,
@@ -79,32 +80,32 @@ impl Summary {
 }
 
 /// Returns the connectors of all clusters, for pages that are not about Connect. It is empty without DescribeConfigs on the
-/// cluster. A Connect cluster that does not respond becomes a gap after at most half a second.
-pub async fn visible_connectors(call: &Call) -> Result<(Vec<Summary>, Vec<Gap>), Error> {
+/// cluster. A Connect cluster that does not respond becomes an omission after at most half a second.
+pub async fn visible_connectors(call: &Call) -> Result<(Vec<Summary>, Vec<Omission>), Error> {
     if call.state.connect.is_empty() || !call.allows_on_cluster(Operation::DescribeConfigs) {
         return Ok((Vec::new(), Vec::new()));
     }
     summaries(call, OTHER_WAIT_MAX).await
 }
 
-async fn summaries(call: &Call, wait: Duration) -> Result<(Vec<Summary>, Vec<Gap>), Error> {
+async fn summaries(call: &Call, wait: Duration) -> Result<(Vec<Summary>, Vec<Omission>), Error> {
     let listings = join_all(call.state.connect.values().map(|cluster| cluster.listing(wait))).await;
     call.blocking(move |call| {
-        let (mut summaries, mut gaps) = (Vec::new(), Vec::new());
+        let (mut summaries, mut omissions) = (Vec::new(), Vec::new());
         for (cluster, listing) in call.state.connect.keys().zip(listings) {
             let listing = match listing {
                 Ok(listing) => listing,
                 Err(error) => {
-                    gaps.push(call.gap("connectors", None, None, error));
+                    omissions.push(call.omission("connectors", None, None, error));
                     continue;
                 }
             };
-            gaps.extend(
+            omissions.extend(
                 listing
                     .topics
                     .as_ref()
                     .err()
-                    .map(|error| topics_gap(call, error.clone())),
+                    .map(|error| topics_omission(call, error.clone())),
             );
             for connector in &listing.connectors {
                 let topics = listing
@@ -120,20 +121,21 @@ async fn summaries(call: &Call, wait: Duration) -> Result<(Vec<Summary>, Vec<Gap
                 ));
             }
         }
-        (summaries, gaps)
+        (summaries, omissions)
     })
     .await
 }
 
-pub(super) fn topics_gap(call: &Call, mut error: Error) -> Gap {
+pub(super) fn topics_omission(call: &Call, mut error: Error) -> Omission {
     error.message = format!(
         "Only the topics in the settings of connectors are known. {}",
         error.message
     );
-    call.gap("topics", None, None, error)
+    call.omission("topics", None, None, error)
 }
 
 #[derive(Clone, Copy, Default, Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
 #[serde(rename_all = "snake_case")]
 pub(super) enum Column {
     Name,
@@ -144,6 +146,7 @@ pub(super) enum Column {
 }
 
 #[derive(Serialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema), schemars(rename = "ConnectorList"))]
 pub(super) struct List {
     #[serde(flatten)]
     page: Page<Row>,
@@ -151,6 +154,7 @@ pub(super) struct List {
 }
 
 #[derive(Serialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema), schemars(rename = "ConnectorRow"))]
 struct Row {
     #[serde(flatten)]
     summary: Summary,
@@ -158,6 +162,7 @@ struct Row {
 }
 
 #[derive(Serialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
 struct ClusterView {
     name: String,
     #[serde(flatten)]
@@ -165,7 +170,7 @@ struct ClusterView {
 }
 
 pub(super) async fn list(call: Call, paging: Paging<Column>) -> Result<List, Error> {
-    let (mut summaries, gaps) = summaries(&call, LIST_WAIT_MAX).await?;
+    let (mut summaries, omissions) = summaries(&call, LIST_WAIT_MAX).await?;
     summaries.retain(|summary| {
         paging.matches(&summary.name) || summary.topics.iter().any(|topic| paging.matches(topic))
     });
@@ -178,12 +183,12 @@ pub(super) async fn list(call: Call, paging: Paging<Column>) -> Result<List, Err
             Column::Tasks => SortKey::Count(summary.tasks),
         })
     });
-    page.gaps = gaps;
+    page.omissions = omissions;
     let lookups: Vec<_> = page.items.iter_mut().map(|row| add_lag(&call, row)).collect();
     let results: Vec<_> = stream::iter(lookups).buffered(GROUP_REQUESTS_MAX).collect().await;
     let failure = results.into_iter().find_map(Result::err);
-    page.gaps
-        .extend(failure.map(|error| call.gap("lag", None, None, error)));
+    page.omissions
+        .extend(failure.map(|error| call.omission("lag", None, None, error)));
     let clusters = call.state.connect.values().map(|cluster| ClusterView {
         name: cluster.name.clone(),
         denials: Denials::of(&call, cluster),

@@ -10,7 +10,6 @@ mod status_topic;
 
 use std::collections::BTreeMap;
 
-use axum::http::Method;
 use ottla_api::authorizer::{Operation, Resource};
 use ottla_client_connect::{Cause, ConnectError, Connector, Definition, Offset, Plugin, State, Status};
 use ottla_client_operations::OperationError;
@@ -24,39 +23,20 @@ use self::list::Summary;
 pub use self::list::visible_connectors;
 use crate::connect_clusters::Cluster;
 use crate::error::{Code, Error};
-use crate::router::{Access, Call, Gap, Route};
+use crate::router::{Access, Call, Omission, Route};
 
 pub fn routes() -> Vec<Route> {
     let reads = [
-        Route::json(
-            Method::GET,
-            "connectors",
-            "List connectors",
-            with_lag(),
-            list::list,
-        ),
-        Route::json(Method::GET, "connector", "Describe a connector", view(), describe),
-        Route::json(
-            Method::GET,
+        Route::get("connectors", "List connectors", with_lag(), list::list),
+        Route::get("connector", "Describe a connector", view(), describe),
+        Route::get(
             "connector/offsets",
             "Show the offsets of a connector, and the lag of a sink",
             with_lag(),
             offsets,
         ),
-        Route::json(
-            Method::GET,
-            "connect/plugins",
-            "List connector plugins",
-            view(),
-            plugins,
-        ),
-        Route::json(
-            Method::GET,
-            "connect/plugin",
-            "List the settings of a plugin",
-            view(),
-            plugin,
-        ),
+        Route::get("connect/plugins", "List connector plugins", view(), plugins),
+        Route::get("connect/plugin", "List the settings of a plugin", view(), plugin),
         status_topic::route(),
     ];
     let changes = [
@@ -68,17 +48,17 @@ pub fn routes() -> Vec<Route> {
     reads.into_iter().chain(changes.into_iter().flatten()).collect()
 }
 
-fn view<I>() -> Access<I> {
+fn view<I: 'static>() -> Access<I> {
     Access::requires(Operation::DescribeConfigs, Resource::Cluster, |_| CLUSTER)
         .and(Access::filtered_by(Operation::Describe, Resource::Topic))
 }
 
-fn with_lag<I>() -> Access<I> {
+fn with_lag<I: 'static>() -> Access<I> {
     view().and(Access::filtered_by(Operation::Describe, Resource::Group))
 }
 
 /// A preview shows states and settings, so a change also needs the permission to view.
-fn operate<I>() -> Access<I> {
+fn operate<I: 'static>() -> Access<I> {
     Access::requires(Operation::Alter, Resource::Cluster, |_| CLUSTER).and(view())
 }
 
@@ -105,6 +85,7 @@ fn failure(call: &Call, cluster: &Cluster, error: ConnectError) -> Error {
 }
 
 #[derive(Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
 struct ConnectorQuery {
     cluster: String,
     connector: String,
@@ -116,6 +97,7 @@ async fn find_connector(call: &Call, cluster: &Cluster, name: &str) -> Result<Co
 }
 
 #[derive(Serialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema), schemars(rename = "ConnectorDetails"))]
 struct Description {
     connector: Summary,
     /// The connector instance, followed by the tasks.
@@ -123,10 +105,11 @@ struct Description {
     settings: BTreeMap<String, String>,
     #[serde(flatten)]
     denials: Denials,
-    gaps: Vec<Gap>,
+    omissions: Vec<Omission>,
 }
 
 #[derive(Serialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
 struct InstanceView {
     /// `None` for the connector instance.
     task: Option<u32>,
@@ -137,6 +120,7 @@ struct InstanceView {
 
 /// Reasons why the user cannot operate, and cannot create or edit, the connectors of a cluster.
 #[derive(Serialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
 struct Denials {
     operate_denied: Option<String>,
     edit_denied: Option<String>,
@@ -161,9 +145,9 @@ async fn describe(call: Call, query: ConnectorQuery) -> Result<Description, Erro
         cluster.client()?.topics(&query.connector),
     );
     let (connector, denials) = (connector?, Denials::of(&call, cluster));
-    let mut gaps = Vec::new();
+    let mut omissions = Vec::new();
     let topics = topics.unwrap_or_else(|error| {
-        gaps.push(list::topics_gap(&call, cluster.error(error)));
+        omissions.push(list::topics_omission(&call, cluster.error(error)));
         Vec::new()
     });
     call.blocking(move |call| {
@@ -187,20 +171,22 @@ async fn describe(call: Call, query: ConnectorQuery) -> Result<Description, Erro
                 .map(|(key, value)| (key.clone(), hidden.mask_setting(key, value)))
                 .collect(),
             denials,
-            gaps,
+            omissions,
         }
     })
     .await
 }
 
 #[derive(Serialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema), schemars(rename = "ConnectorOffsets"))]
 struct Offsets {
     items: Vec<OffsetView>,
     lag: Option<i64>,
-    gaps: Vec<Gap>,
+    omissions: Vec<Omission>,
 }
 
 #[derive(Serialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
 struct OffsetView {
     /// JSON text, because it can contain 64-bit numbers.
     partition: String,
@@ -210,6 +196,7 @@ struct OffsetView {
 }
 
 #[derive(Serialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
 struct SinkPosition {
     topic: String,
     partition: i32,
@@ -230,15 +217,19 @@ async fn offsets(call: Call, query: ConnectorQuery) -> Result<Offsets, Error> {
     if connector.consumer_group.as_ref().is_some_and(is_hidden) {
         offsets.clear();
     }
-    let mut gaps = Vec::new();
+    let mut omissions = Vec::new();
     let group = group.unwrap_or_else(|error| {
-        gaps.push(call.gap("lag", None, None, error));
+        omissions.push(call.omission("lag", None, None, error));
         None
     });
     let lag = group.as_ref().and_then(total_lag);
     let items = call.blocking(move |call| offset_views(call, &offsets, group.as_ref()));
     let items = items.await?;
-    Ok(Offsets { items, lag, gaps })
+    Ok(Offsets {
+        items,
+        lag,
+        omissions,
+    })
 }
 
 fn offset_views(call: &Call, offsets: &[Offset], group: Option<&GroupView>) -> Vec<OffsetView> {
@@ -299,17 +290,20 @@ fn total_lag(group: &GroupView) -> Option<i64> {
 }
 
 #[derive(Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
 struct ClusterQuery {
     cluster: String,
 }
 
 #[derive(Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
 struct PluginQuery {
     cluster: String,
     class: String,
 }
 
 #[derive(Serialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema), schemars(inline))]
 struct Items<T> {
     items: Vec<T>,
 }

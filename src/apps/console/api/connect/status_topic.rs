@@ -3,7 +3,6 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use axum::http::Method;
 use ottla_api::authorizer::{Operation, Resource};
 use ottla_base::TopicPartition;
 use ottla_client_connect::{Connector, ConnectorType, Settings, StatusRecordError, StatusTopic};
@@ -27,8 +26,7 @@ const INVALID_RECORDS_MAX: usize = 100;
 pub fn route() -> Route {
     let read = Access::<TopicQuery>::requires(Operation::Read, Resource::Topic, |query| &query.topic);
     let describe = Access::<TopicQuery>::requires(Operation::Describe, Resource::Topic, |query| &query.topic);
-    Route::json(
-        Method::GET,
+    Route::get(
         "connect/status-topic",
         "List the connectors in a status topic",
         view().and(read).and(describe),
@@ -37,6 +35,7 @@ pub fn route() -> Route {
 }
 
 #[derive(Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
 struct TopicQuery {
     topic: String,
 }

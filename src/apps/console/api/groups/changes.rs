@@ -26,7 +26,7 @@ pub(super) fn routes() -> Vec<Route> {
 }
 
 /// A Kafka client also needs Describe on the group, to find its coordinator.
-fn on_group<C>(operation: Operation, group: fn(&C) -> &str) -> Access<C> {
+fn on_group<C: 'static>(operation: Operation, group: fn(&C) -> &str) -> Access<C> {
     Access::requires(operation, Resource::Group, group).and(Access::requires(
         Describe,
         Resource::Group,
@@ -63,6 +63,7 @@ fn differences(plan: &SeekPlan) -> Vec<Difference> {
 }
 
 #[derive(Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
 #[serde(deny_unknown_fields)]
 struct ResetOffsets {
     group: String,
@@ -74,6 +75,7 @@ struct ResetOffsets {
 }
 
 #[derive(Clone, Copy, Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
 #[serde(rename_all = "snake_case")]
 enum To {
     Start,
@@ -208,6 +210,7 @@ async fn commit(call: &Call, plan: &SeekPlan) -> Result<(), Error> {
 }
 
 #[derive(Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
 #[serde(deny_unknown_fields)]
 struct SkipRecord {
     group: String,
@@ -271,6 +274,7 @@ impl Change for SkipRecord {
 
 /// Unlike the other changes, this one allows members, if they do not subscribe to the topic.
 #[derive(Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
 #[serde(deny_unknown_fields)]
 struct DeleteOffsets {
     group: String,
@@ -357,6 +361,7 @@ fn reset_setting(view: &GroupView) -> &'static str {
 }
 
 #[derive(Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
 #[serde(deny_unknown_fields)]
 struct DeleteGroup {
     group: String,

@@ -3,7 +3,6 @@
 use std::collections::BTreeMap;
 use std::slice;
 
-use axum::http::Method;
 use ottla_api::authorizer::Operation::{Delete, Describe, DescribeConfigs, Read};
 use ottla_api::authorizer::Resource;
 use ottla_api::configs::dynamic_configs;
@@ -17,7 +16,7 @@ use serde::{Deserialize, Serialize};
 
 use super::{HIDDEN_TOPIC, Summary, survey};
 use crate::error::{Code, Error, sentence};
-use crate::router::{Access, Call, Gap, Route};
+use crate::router::{Access, Call, Omission, Route};
 
 const DEAD_LETTER_TOPIC: &str = "errors.deadletterqueue.topic.name";
 
@@ -25,21 +24,17 @@ pub(super) fn route() -> Route {
     let access = Access::<GroupQuery>::requires(Describe, Resource::Group, |query| &query.group)
         .and(Access::filtered_by(DescribeConfigs, Resource::Group))
         .and(survey::figures_access());
-    Route::json(
-        Method::GET,
-        "group",
-        "Describe a group with its verdict",
-        access,
-        get,
-    )
+    Route::get("group", "Describe a group with its verdict", access, get)
 }
 
 #[derive(Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
 struct GroupQuery {
     group: String,
 }
 
 #[derive(Serialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema), schemars(rename = "GroupDetails"))]
 struct Details {
     group: Summary,
     coordinator: i32,
@@ -52,11 +47,12 @@ struct Details {
     /// `None` unless it is a share group.
     dead_letters: Option<DeadLetters>,
     operations: Vec<&'static str>,
-    gaps: Vec<Gap>,
+    omissions: Vec<Omission>,
 }
 
 /// The tasks that a member has in one subtopology.
 #[derive(Serialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
 struct Tasks {
     member: String,
     role: &'static str,
@@ -65,6 +61,7 @@ struct Tasks {
 }
 
 #[derive(Serialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
 struct DeadLetters {
     /// Empty if the group has no dead-letter queue.
     topic: Option<String>,
@@ -87,12 +84,12 @@ async fn get(call: Call, query: GroupQuery) -> Result<Details, Error> {
         };
         Ok::<_, Error>((view, tasks))
     };
-    let (described, (activity, mut gaps)) = tokio::join!(
+    let (described, (activity, mut omissions)) = tokio::join!(
         described,
-        call.activity_or_gap(&client, &activity_query, "history")
+        call.activity_or_omission(&client, &activity_query, "history")
     );
     let (mut view, tasks) = described?;
-    gaps.extend(offset_gaps(&call, &view));
+    omissions.extend(offset_omissions(&call, &view));
     let dead_letters = (view.r#type == "share").then(|| dead_letters(&call, &activity, id));
     let observations = Observations::from(activity);
     let diagnosis = observations.diagnose(&mut view, &[]);
@@ -108,7 +105,7 @@ async fn get(call: Call, query: GroupQuery) -> Result<Details, Error> {
         tasks,
         dead_letters,
         operations: operations.map(|(_, name)| name).collect(),
-        gaps,
+        omissions,
     })
 }
 
@@ -124,27 +121,27 @@ pub(super) async fn describe(call: &Call, client: &Client, id: &str) -> Result<G
     })
 }
 
-/// Returns a gap for each reason why end offsets are unknown.
-fn offset_gaps(call: &Call, view: &GroupView) -> Vec<Gap> {
+/// Returns an omission for each reason why end offsets are unknown.
+fn offset_omissions(call: &Call, view: &GroupView) -> Vec<Omission> {
     let mut counts: BTreeMap<&String, usize> = BTreeMap::new();
     let unknown = view.partitions.iter().filter(|partition| partition.end.is_none());
     for reason in unknown.filter_map(|partition| partition.lag_error.as_ref()) {
         *counts.entry(reason).or_default() += 1;
     }
-    let gap = |(reason, count): (&String, usize)| {
+    let omission = |(reason, count): (&String, usize)| {
         let message = format!(
             "The lag is unknown in {count} of {} partitions. {}",
             view.partitions.len(),
             sentence(reason)
         );
-        call.gap(
+        call.omission(
             "offsets",
             None,
             Some(count),
             Error::new(Code::Unavailable, message),
         )
     };
-    counts.into_iter().map(gap).collect()
+    counts.into_iter().map(omission).collect()
 }
 
 /// Like StreamsGroupDescribe, fails unless the user may describe all topics of the topology.

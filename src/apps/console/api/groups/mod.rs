@@ -7,12 +7,11 @@ mod changes;
 mod details;
 mod survey;
 
-use axum::http::Method;
 use ottla_base::ErrorCode;
 use ottla_client_operations::groups::{Diagnosis, FailedGroup, Filter, GroupView, Observations};
 use serde::{Deserialize, Serialize};
 
-pub use self::survey::{Diagnosed, Survey, listing_gaps, visible_groups};
+pub use self::survey::{Diagnosed, Survey, listing_omissions, visible_groups};
 use super::paging::{Page, Paging, SortKey};
 use crate::error::{Error, sentence};
 use crate::router::{Call, Route};
@@ -21,8 +20,7 @@ const HIDDEN_TOPIC: &str = "The group reads a topic on which the permission Desc
 
 pub fn routes() -> Vec<Route> {
     let mut routes = vec![
-        Route::json(
-            Method::GET,
+        Route::get(
             "groups",
             "List groups with their lag and verdict",
             Survey::access(),
@@ -35,6 +33,7 @@ pub fn routes() -> Vec<Route> {
 }
 
 #[derive(Default, Serialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema), schemars(rename = "GroupSummary"))]
 struct Summary {
     name: String,
     r#type: String,
@@ -92,6 +91,7 @@ impl Summary {
 }
 
 #[derive(Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
 struct ListQuery {
     /// Lists only the groups of this topic, with their lag in it.
     topic: Option<String>,
@@ -101,6 +101,7 @@ struct ListQuery {
 }
 
 #[derive(Clone, Copy, Default, Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
 #[serde(rename_all = "snake_case")]
 enum Column {
     #[default]
@@ -185,6 +186,6 @@ async fn list(call: Call, query: ListQuery) -> Result<Page<Summary>, Error> {
         items: items.collect(),
         total: page.total,
         offset: page.offset,
-        gaps: survey.gaps,
+        omissions: survey.omissions,
     })
 }

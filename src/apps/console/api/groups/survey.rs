@@ -18,7 +18,7 @@ use ottla_client_operations::groups::{
 
 use crate::api::partition_figures::offline_coordinators;
 use crate::error::{Code, Error, sentence};
-use crate::router::{Access, Call, Gap};
+use crate::router::{Access, Call, Omission};
 
 /// Time limit for reading the first unread records.
 const READ_WAIT_MAX: Duration = Duration::from_secs(1);
@@ -37,12 +37,12 @@ pub struct Survey {
     /// Groups that their coordinator lists but does not describe.
     pub failed: Vec<FailedGroup>,
     pub observations: Observations,
-    pub gaps: Vec<Gap>,
+    pub omissions: Vec<Omission>,
 }
 
 impl Survey {
     /// Returns the checks that a route must declare to use a survey.
-    pub fn access<I>() -> Access<I> {
+    pub fn access<I: 'static>() -> Access<I> {
         Access::filtered_by(Describe, Resource::Group).and(figures_access())
     }
 
@@ -54,12 +54,12 @@ impl Survey {
         reads: Option<Filter<'_>>,
     ) -> Result<Self, Error> {
         let query = Observations::query();
-        let (overview, (activity, activity_gaps)) = tokio::join!(
+        let (overview, (activity, activity_omissions)) = tokio::join!(
             visible_groups(call, client, is_wanted, reads),
-            call.activity_or_gap(client, &query, "history")
+            call.activity_or_omission(client, &query, "history")
         );
-        let (overview, mut gaps) = overview?;
-        gaps.extend(activity_gaps);
+        let (overview, mut omissions) = overview?;
+        omissions.extend(activity_omissions);
         let observations = Observations::from(activity);
         let diagnosed = overview.groups.into_iter().map(|mut view| Diagnosed {
             diagnosis: observations.diagnose(&mut view, &[]),
@@ -82,13 +82,13 @@ impl Survey {
             groups,
             failed: overview.failed_groups,
             observations,
-            gaps,
+            omissions,
         })
     }
 }
 
 /// Returns the checks for the offsets, the first unread records and the history of groups.
-pub(super) fn figures_access<I>() -> Access<I> {
+pub(super) fn figures_access<I: 'static>() -> Access<I> {
     Access::filtered_by(Describe, Resource::Topic)
         .and(Access::filtered_by(Read, Resource::Topic))
         .and(Access::filtered_by(DescribeConfigs, Resource::Topic))
@@ -117,7 +117,7 @@ pub async fn visible_groups(
     client: &Client,
     is_wanted: Filter<'_>,
     reads: Option<Filter<'_>>,
-) -> Result<(Overview, Vec<Gap>), Error> {
+) -> Result<(Overview, Vec<Omission>), Error> {
     let scope = Scope {
         group: &|id| is_wanted(id) && call.allows(Describe, Resource::Group, id),
         reads,
@@ -128,31 +128,31 @@ pub async fn visible_groups(
     overview
         .failed_groups
         .retain(|group| group.code != ErrorCode::GroupIdNotFound);
-    let mut gaps = listing_gaps(call, &overview.failed_brokers);
+    let mut omissions = listing_omissions(call, &overview.failed_brokers);
     // A hidden topic is no failure of the cluster.
     let mut failed = overview.failed_groups.iter();
     if let Some(group) = failed.find(|group| group.code != ErrorCode::TopicAuthorizationFailed) {
         let error = ApiError::new(group.code, Some(&group.reason));
-        gaps.push(call.gap("groups", None, None, error.into()));
+        omissions.push(call.omission("groups", None, None, error.into()));
     }
-    Ok((overview, gaps))
+    Ok((overview, omissions))
 }
 
 /// Returns the reasons why a list of groups may be incomplete.
-pub fn listing_gaps(call: &Call, failed_brokers: &[FailedBroker]) -> Vec<Gap> {
-    let mut gaps = Vec::new();
+pub fn listing_omissions(call: &Call, failed_brokers: &[FailedBroker]) -> Vec<Omission> {
+    let mut omissions = Vec::new();
     for broker in failed_brokers {
         let error = Error::new(Code::Unavailable, sentence(&broker.reason));
-        gaps.push(call.gap("groups", Some(broker.id), None, error));
+        omissions.push(call.omission("groups", Some(broker.id), None, error));
     }
     let message = "Groups whose coordinator is offline are missing.";
-    gaps.extend(offline_coordinators(
+    omissions.extend(offline_coordinators(
         call,
         CONSUMER_OFFSETS_TOPIC,
         "groups",
         message,
     ));
-    gaps
+    omissions
 }
 
 /// Adds the lag in time and repeats the diagnosis, for the first groups that still lack it. The first one may have any size.

@@ -3,7 +3,6 @@
 mod sources;
 mod unused;
 
-use axum::http::Method;
 use ottla_api::authorizer::Operation::{Describe, DescribeConfigs};
 use ottla_api::authorizer::Resource;
 use ottla_client::join;
@@ -14,7 +13,7 @@ use serde::{Deserialize, Serialize};
 use self::sources::Sources;
 use super::topics::find;
 use crate::error::Error;
-use crate::router::{Access, Call, Gap, Route};
+use crate::router::{Access, Call, Omission, Route};
 
 const STEPS_DEFAULT: u8 = 2;
 const STEPS_MAX: u8 = 8;
@@ -24,40 +23,34 @@ const NAMED_MAX: usize = 8;
 pub fn routes() -> Vec<Route> {
     let summary = "Return the graph of the applications and topics around a topic";
     vec![
-        Route::json(Method::GET, "lineage", summary, required(), graph),
-        Route::json(
-            Method::GET,
+        Route::get("lineage", summary, required(), graph),
+        Route::get(
             "lineage/topics",
             "List topics without readers or without writers",
             required(),
             unused::topics,
         ),
-        Route::json(
-            Method::GET,
-            "lineage/acls",
-            "List unused ACLs",
-            required(),
-            unused::acls,
-        ),
+        Route::get("lineage/acls", "List unused ACLs", required(), unused::acls),
     ]
 }
 
 /// Returns the checks that a route must declare to read the lineage.
-pub fn access<I>() -> Access<I> {
+pub fn access<I: 'static>() -> Access<I> {
     filters().and(Access::filtered_by(Describe, Resource::Cluster))
 }
 
-fn required<I>() -> Access<I> {
+fn required<I: 'static>() -> Access<I> {
     Access::requires(Describe, Resource::Cluster, |_| CLUSTER).and(filters())
 }
 
-fn filters<I>() -> Access<I> {
+fn filters<I: 'static>() -> Access<I> {
     Access::filtered_by(Describe, Resource::Topic)
         .and(Access::filtered_by(Describe, Resource::Group))
         .and(Access::filtered_by(DescribeConfigs, Resource::Cluster))
 }
 
 #[derive(Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
 struct GraphQuery {
     /// By default the topic with the most writers and readers.
     topic: Option<String>,
@@ -65,11 +58,12 @@ struct GraphQuery {
 }
 
 #[derive(Serialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
 struct TopicGraph {
     #[serde(flatten)]
     graph: Graph,
     since_ms: Option<i64>,
-    gaps: Vec<Gap>,
+    omissions: Vec<Omission>,
 }
 
 async fn graph(call: Call, query: GraphQuery) -> Result<TopicGraph, Error> {
@@ -91,7 +85,7 @@ async fn graph(call: Call, query: GraphQuery) -> Result<TopicGraph, Error> {
         TopicGraph {
             graph: graph.unwrap_or_default(),
             since_ms: sources.since_ms,
-            gaps: sources.gaps,
+            omissions: sources.omissions,
         }
     })
     .await
@@ -129,10 +123,10 @@ pub async fn consequences_of_deletion(call: &Call, topic: &str) -> Vec<String> {
     if !fed.is_empty() {
         sentences.push(format!("Its readers write to other topics, such as {fed}."));
     }
-    match sources.gaps.first() {
-        Some(gap) => sentences.push(format!(
+    match sources.omissions.first() {
+        Some(omission) => sentences.push(format!(
             "It may have unknown writers and readers. {}",
-            gap.message
+            omission.message
         )),
         None if sentences.is_empty() => {
             sentences.push(

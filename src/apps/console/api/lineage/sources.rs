@@ -16,7 +16,7 @@ use ottla_metadata::image::Topic;
 use crate::api::connect::visible_connectors;
 use crate::api::groups::visible_groups;
 use crate::error::{Code, Error};
-use crate::router::{CLIENT_ID, Call, Gap};
+use crate::router::{CLIENT_ID, Call, Omission};
 
 /// Time after which a broker forgets a client.
 const DAY_MS: i64 = 24 * 60 * 60 * 1000;
@@ -31,7 +31,7 @@ pub struct Sources {
     brokers: BTreeSet<i32>,
     /// Time from which all these brokers have observed their clients.
     pub since_ms: Option<i64>,
-    pub gaps: Vec<Gap>,
+    pub omissions: Vec<Omission>,
 }
 
 impl Sources {
@@ -41,13 +41,13 @@ impl Sources {
             applications: true,
             ..Query::default()
         };
-        let ((activity, mut gaps), groups, connectors) = tokio::join!(
-            call.activity_or_gap(&client, &query, "client data"),
+        let ((activity, mut omissions), groups, connectors) = tokio::join!(
+            call.activity_or_omission(&client, &query, "client data"),
             groups(call, &client),
             connectors(call)
         );
-        let ((groups, topologies, group_gaps), (connectors, connect_gaps)) = (groups?, connectors?);
-        gaps.extend(group_gaps.into_iter().chain(connect_gaps));
+        let ((groups, topologies, group_omissions), (connectors, connect_omissions)) = (groups?, connectors?);
+        omissions.extend(group_omissions.into_iter().chain(connect_omissions));
         call.blocking(move |call| {
             let mut applications: Vec<Application> = activity
                 .applications
@@ -80,7 +80,7 @@ impl Sources {
                 applications,
                 brokers: complete.map(|broker| broker.broker).collect(),
                 since_ms: started_ms.map(|started_ms| started_ms.max(call.ctx.now_ms() - DAY_MS)),
-                gaps,
+                omissions,
             }
         })
         .await
@@ -97,8 +97,8 @@ impl Sources {
 async fn groups(
     call: &Call,
     client: &Client,
-) -> Result<(Vec<GroupView>, Vec<StreamsGroup>, Vec<Gap>), Error> {
-    let (overview, mut gaps) = visible_groups(call, client, &|_| true, None).await?;
+) -> Result<(Vec<GroupView>, Vec<StreamsGroup>, Vec<Omission>), Error> {
+    let (overview, mut omissions) = visible_groups(call, client, &|_| true, None).await?;
     let kind = GroupKind::Streams.name().to_lowercase();
     let mut streams = overview.groups.iter().filter(|group| group.r#type == kind);
     let requests = streams.by_ref().take(TOPOLOGIES_MAX);
@@ -115,9 +115,9 @@ async fn groups(
     if is_incomplete {
         // The error of the coordinator could name a hidden topic.
         let error = Error::new(Code::Unavailable, "The topology of a streams group is unknown.");
-        gaps.push(call.gap("topologies", None, None, error));
+        omissions.push(call.omission("topologies", None, None, error));
     }
-    Ok((overview.groups, topologies, gaps))
+    Ok((overview.groups, topologies, omissions))
 }
 
 fn add_topology(lineage: &mut Lineage, group: &StreamsGroup) {
@@ -130,8 +130,8 @@ fn add_topology(lineage: &mut Lineage, group: &StreamsGroup) {
     }
 }
 
-async fn connectors(call: &Call) -> Result<(Vec<Connector>, Vec<Gap>), Error> {
-    let (summaries, gaps) = visible_connectors(call).await?;
+async fn connectors(call: &Call) -> Result<(Vec<Connector>, Vec<Omission>), Error> {
+    let (summaries, omissions) = visible_connectors(call).await?;
     let connectors = summaries.into_iter().map(|summary| {
         let direction = match summary.kind {
             ConnectorType::Source => Some(Direction::Writes),
@@ -150,5 +150,5 @@ async fn connectors(call: &Call) -> Result<(Vec<Connector>, Vec<Gap>), Error> {
             topics: topics.chain(dead_letters).collect(),
         }
     });
-    Ok((connectors.collect(), gaps))
+    Ok((connectors.collect(), omissions))
 }

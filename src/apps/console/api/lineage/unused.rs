@@ -24,6 +24,7 @@ const PREFIXED: i8 = 4;
 const ALL_PRINCIPALS: &str = "User:*";
 
 #[derive(Clone, Copy, Default, Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
 #[serde(rename_all = "snake_case")]
 pub enum Column {
     #[default]
@@ -31,6 +32,7 @@ pub enum Column {
 }
 
 #[derive(Serialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema), schemars(inline))]
 pub struct Unused<R> {
     #[serde(flatten)]
     page: Page<R>,
@@ -39,13 +41,14 @@ pub struct Unused<R> {
 
 impl<R> Unused<R> {
     fn new(mut page: Page<R>, sources: Sources) -> Self {
-        page.gaps = sources.gaps;
+        page.omissions = sources.omissions;
         let since_ms = sources.since_ms;
         Self { page, since_ms }
     }
 }
 
 #[derive(Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
 pub struct TopicsQuery {
     without: Role,
     #[serde(flatten)]
@@ -53,6 +56,7 @@ pub struct TopicsQuery {
 }
 
 #[derive(Clone, Copy, PartialEq, Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
 #[serde(rename_all = "snake_case")]
 enum Role {
     Readers,
@@ -60,6 +64,7 @@ enum Role {
 }
 
 #[derive(Serialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema), schemars(rename = "UnusedTopic"))]
 pub struct TopicRow {
     name: String,
     partitions: usize,
@@ -102,6 +107,7 @@ pub async fn topics(call: Call, query: TopicsQuery) -> Result<Unused<TopicRow>, 
 }
 
 #[derive(Serialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema), schemars(rename = "UnusedAcl"))]
 pub struct AclRow {
     principal: String,
     operation: &'static str,

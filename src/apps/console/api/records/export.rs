@@ -13,7 +13,7 @@ use ottla_config::keys;
 use serde::Deserialize;
 
 use super::matcher::{Encodings, decode};
-use super::search::{Format, Page, Query};
+use super::search::{Chunk, Format, Page, Query};
 use super::start_reading;
 use super::view::decode_header;
 use crate::audit::{Attempt, Outcome};
@@ -27,6 +27,7 @@ const LINE_BYTES_MAX: usize = 16 << 20;
 const HEADER_BYTES: usize = 128;
 
 #[derive(Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
 #[serde(deny_unknown_fields)]
 pub struct Export {
     pub search: Query,
@@ -34,6 +35,7 @@ pub struct Export {
 }
 
 #[derive(Clone, Copy, Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
 #[serde(rename_all = "snake_case")]
 enum FileFormat {
     /// The lines of `ottla consume -o json`, with the original bytes.
@@ -44,7 +46,7 @@ enum FileFormat {
     Csv,
 }
 
-pub async fn export(call: Call, export: Export) -> Result<Items, Error> {
+pub async fn export(call: Call, export: Export) -> Result<Items<Chunk<String>>, Error> {
     let attempt = |outcome| Attempt {
         refusals: &call.state.refusals,
         owner: call.account.owner(),

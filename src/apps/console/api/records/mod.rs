@@ -22,15 +22,14 @@ use ottla_quota::Measured;
 pub use self::matcher::{Encodings, Matcher};
 pub use self::search::read_each;
 use crate::error::{Code, Error, sentence};
-use crate::router::{Access, Call, Gap, Route};
+use crate::router::{Access, Call, Omission, Route};
 
 /// Limit for the decompressed size of a batch. Each running scan can hold one.
 const BATCH_BYTES_MAX: usize = 32 << 20;
 
 pub fn routes() -> Vec<Route> {
     let reads = [
-        Route::json(
-            Method::GET,
+        Route::get(
             "record",
             "Read one record",
             access::<view::Address>(Operation::Read, |address| &address.topic),
@@ -69,7 +68,7 @@ pub fn routes() -> Vec<Route> {
 }
 
 /// Requires an operation on a topic, and Describe, which a Kafka client needs to find leaders and offsets.
-fn access<I>(operation: Operation, topic: fn(&I) -> &str) -> Access<I> {
+fn access<I: 'static>(operation: Operation, topic: fn(&I) -> &str) -> Access<I> {
     let requires = |operation| Access::requires(operation, Resource::Topic, topic);
     requires(operation).and(requires(Operation::Describe))
 }
@@ -106,13 +105,14 @@ fn unavailable(missing: &Missing) -> Error {
     }
 }
 
-/// Returns one gap for each leader of the partitions that cannot be read.
-fn gaps<'a>(call: &Call, missing: impl Iterator<Item = &'a Missing>) -> Vec<Gap> {
+/// Returns one omission for each leader of the partitions that cannot be read.
+fn omissions<'a>(call: &Call, missing: impl Iterator<Item = &'a Missing>) -> Vec<Omission> {
     let mut by_leader = BTreeMap::new();
     for missing in missing {
         by_leader.entry(missing.leader).or_insert((0, missing)).0 += 1;
     }
-    let gaps = by_leader.into_values();
-    gaps.map(|(count, first)| call.gap("records", first.leader, Some(count), unavailable(first)))
+    let omissions = by_leader.into_values();
+    omissions
+        .map(|(count, first)| call.omission("records", first.leader, Some(count), unavailable(first)))
         .collect()
 }

@@ -96,6 +96,7 @@ pub async fn write(call: &Call, topic: &str, records: &[NewRecord]) -> Result<()
 }
 
 #[derive(Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
 #[serde(deny_unknown_fields)]
 pub struct Produce {
     topic: String,
@@ -107,6 +108,7 @@ pub struct Produce {
 }
 
 #[derive(Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
 #[serde(deny_unknown_fields)]
 struct Header {
     name: String,
@@ -117,6 +119,7 @@ struct Header {
 
 /// A key or value as the user has entered it.
 #[derive(Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
 #[serde(deny_unknown_fields)]
 struct Input {
     text: String,
@@ -129,6 +132,7 @@ struct Input {
 }
 
 #[derive(Clone, Copy, Default, PartialEq, Eq, Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
 #[serde(rename_all = "snake_case")]
 enum InputEncoding {
     /// `Schema` if the input names a schema or a message, or if the registry has the topic's subject. Otherwise `Text`.

@@ -20,10 +20,10 @@ use tokio::task::yield_now;
 
 use super::matcher::{Encodings, Matcher};
 use super::view::{Extent, RecordView};
-use super::{gaps, scan_options, start_reading, unavailable};
+use super::{omissions, scan_options, start_reading, unavailable};
 use crate::error::{Error, sentence};
 use crate::json::Long;
-use crate::router::{Call, Gap, Item, Items};
+use crate::router::{Call, Encode, ItemStream, Items, Omission};
 
 const LIMIT_DEFAULT: usize = 50;
 const LIMIT_MAX: usize = 1000;
@@ -32,6 +32,7 @@ const CHUNK_BYTES: usize = 256 << 10;
 
 /// A selection of records. A live tail ignores the range, the order, the limit and the cursor.
 #[derive(Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
 #[serde(deny_unknown_fields)]
 pub struct Query {
     pub topic: String,
@@ -57,6 +58,7 @@ pub struct Query {
 }
 
 #[derive(Clone, Copy, Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
 #[serde(rename_all = "snake_case")]
 enum Point {
     Offset(Long),
@@ -168,7 +170,11 @@ impl Page {
     }
 
     /// Runs the search, and converts its matches with `format`.
-    pub fn stream(self, call: Call, format: impl Format) -> Items {
+    pub fn stream<F: Format>(self, call: Call, format: F) -> Items<Chunk<F::Record>> {
+        Items::new(|encode| self.chunks(call, format, encode))
+    }
+
+    fn chunks<F: Format>(self, call: Call, format: F, encode: Encode<Chunk<F::Record>>) -> ItemStream {
         let (mut search, mut matcher, topic_id) = (self.search, self.matcher, self.topic_id);
         let (threads, owner) = (call.state.scans.clone(), call.account.owner().clone());
         threads.stream(owner, 1, |sender| async move {
@@ -193,7 +199,7 @@ impl Page {
                     progress: Progress::new(&call, topic_id, coverage),
                 };
                 // Only the item counts towards the budget, so the chunk must not outlive this turn.
-                let item = Item::new(&call, &chunk)?;
+                let item = encode(&call, &chunk)?;
                 drop(chunk);
                 if sender.send(item).await.is_err() || is_last {
                     return Ok(());
@@ -235,23 +241,26 @@ impl Format for Rows {
 }
 
 #[derive(Serialize)]
-struct Chunk<R> {
+#[cfg_attr(test, derive(schemars::JsonSchema), schemars(inline))]
+pub struct Chunk<R> {
     records: Vec<R>,
     progress: Progress,
 }
 
 #[derive(Serialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema), schemars(rename = "SearchProgress"))]
 struct Progress {
     is_complete: bool,
     fraction: f64,
     /// Counts only this request.
     undecodable: i64,
     partitions: Vec<PartitionProgress>,
-    gaps: Vec<Gap>,
+    omissions: Vec<Omission>,
     cursor: String,
 }
 
 #[derive(Serialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
 struct PartitionProgress {
     partition: i32,
     searched: i64,
@@ -284,13 +293,13 @@ impl Progress {
             fraction: coverage.fraction(),
             undecodable: long(coverage.undecodable()),
             partitions: partitions.collect(),
-            gaps: gaps(call, missing),
+            omissions: omissions(call, missing),
             cursor: format!("{topic_id}.{}", coverage.cursor),
         }
     }
 }
 
-pub async fn search(call: Call, query: Query) -> Result<Items, Error> {
+pub async fn search(call: Call, query: Query) -> Result<Items<Chunk<RecordView>>, Error> {
     start_reading(&call).await?;
     let page = query.start(&call, LIMIT_MAX).await?;
     Ok(page.stream(call, Rows))

@@ -30,6 +30,7 @@ const LISTED_OFFSETS_MAX: usize = 150;
 
 /// Records of `topic` that are written to the topic `to`.
 #[derive(Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
 #[serde(deny_unknown_fields)]
 struct Selection {
     topic: String,
@@ -38,6 +39,7 @@ struct Selection {
 }
 
 #[derive(Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
 #[serde(deny_unknown_fields)]
 struct Address {
     partition: i32,
@@ -242,6 +244,7 @@ impl Selection {
 }
 
 #[derive(Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
 pub struct SendAgain(Selection);
 
 impl Change for SendAgain {
@@ -276,6 +279,7 @@ impl Change for SendAgain {
 
 /// Writes each dead letter to the partition that its headers name.
 #[derive(Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
 pub struct ReturnDeadLetters(Selection);
 
 impl Change for ReturnDeadLetters {

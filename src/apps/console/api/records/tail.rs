@@ -7,27 +7,29 @@ use serde::Serialize;
 
 use super::search::Query;
 use super::view::{Extent, RecordView};
-use super::{gaps, scan_options, start_reading};
+use super::{omissions, scan_options, start_reading};
 use crate::error::Error;
-use crate::router::{Call, Gap, Item, Items};
+use crate::router::{Call, Items, Omission};
 
 /// The records of one second. With fewer, a tail that waits for its turn behind searches would fall behind.
 const QUEUED_ITEMS_MAX: usize = 100;
 
 #[derive(Serialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema), schemars(rename = "TailEvent"))]
 #[serde(rename_all = "snake_case")]
-enum Event {
+pub enum Event {
     Record(Box<RecordView>),
     Status(Status),
 }
 
 #[derive(Serialize)]
-struct Status {
+#[cfg_attr(test, derive(schemars::JsonSchema), schemars(rename = "TailStatus"))]
+pub struct Status {
     is_ready: bool,
     skipped: i64,
     undecodable: i64,
     lag: i64,
-    gaps: Vec<Gap>,
+    omissions: Vec<Omission>,
 }
 
 impl Status {
@@ -38,12 +40,12 @@ impl Status {
             skipped: long(status.skipped),
             undecodable: long(status.undecodable),
             lag: long(status.lag),
-            gaps: gaps(call, status.missing.values()),
+            omissions: omissions(call, status.missing.values()),
         }
     }
 }
 
-pub async fn tail(call: Call, query: Query) -> Result<Items, Error> {
+pub async fn tail(call: Call, query: Query) -> Result<Items<Event>, Error> {
     start_reading(&call).await?;
     let mut matcher = query.matcher(&call).await?;
     let client = Arc::new(call.client().await?);
@@ -56,18 +58,21 @@ pub async fn tail(call: Call, query: Query) -> Result<Items, Error> {
     let options = scan_options(&call, query.includes_uncommitted);
     let mut tail = Tail::start(client, &query.topic, &indexes, options).await?;
     let (threads, owner) = (call.state.scans.clone(), call.account.owner().clone());
-    Ok(threads.stream(owner, QUEUED_ITEMS_MAX, |sender| async move {
-        loop {
-            let item = match tail.next(&mut matcher).await? {
-                TailEvent::Match(found) => {
-                    let row = RecordView::new(&call.state.decoder, &found, &matcher.encodings, Extent::Row);
-                    Item::new(&call, &Event::Record(Box::new(row.await)))?
+    Ok(Items::new(|encode| {
+        threads.stream(owner, QUEUED_ITEMS_MAX, |sender| async move {
+            loop {
+                let item = match tail.next(&mut matcher).await? {
+                    TailEvent::Match(found) => {
+                        let row =
+                            RecordView::new(&call.state.decoder, &found, &matcher.encodings, Extent::Row);
+                        encode(&call, &Event::Record(Box::new(row.await)))?
+                    }
+                    TailEvent::Status(status) => encode(&call, &Event::Status(Status::new(&call, &status)))?,
+                };
+                if sender.send(item).await.is_err() {
+                    return Ok(());
                 }
-                TailEvent::Status(status) => Item::new(&call, &Event::Status(Status::new(&call, &status)))?,
-            };
-            if sender.send(item).await.is_err() {
-                return Ok(());
             }
-        }
+        })
     }))
 }

@@ -39,6 +39,7 @@ impl Extent {
 }
 
 #[derive(Serialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
 pub struct RecordView {
     partition: i32,
     offset: i64,
@@ -53,6 +54,7 @@ pub struct RecordView {
 }
 
 #[derive(Serialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
 struct Header {
     name: String,
     value: Option<Part>,
@@ -60,6 +62,7 @@ struct Header {
 
 /// A key, a value, or the value of a header.
 #[derive(Serialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
 struct Part {
     text: String,
     form: Form,
@@ -75,6 +78,7 @@ struct Part {
 }
 
 #[derive(Serialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
 #[serde(rename_all = "snake_case")]
 enum Form {
     Json,
@@ -183,6 +187,7 @@ impl RecordView {
 }
 
 #[derive(Serialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema), schemars(rename = "RecordDetail"))]
 pub struct Detail {
     #[serde(flatten)]
     record: RecordView,
@@ -191,6 +196,7 @@ pub struct Detail {
 }
 
 #[derive(Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
 pub struct Address {
     pub topic: String,
     partition: i32,

@@ -21,7 +21,7 @@ const LEVELS: [&str; 7] = [
 ];
 
 /// The same permissions as for a connector. The command of a preview shows the URL of the registry.
-fn alter<I>() -> Access<I> {
+fn alter<I: 'static>() -> Access<I> {
     Access::requires(Operation::Alter, Resource::Cluster, |_| CLUSTER)
         .and(Access::requires(
             Operation::DescribeConfigs,
@@ -43,6 +43,7 @@ async fn send(call: &Call, change: SubjectChange) -> Result<(), Error> {
 }
 
 #[derive(Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
 #[serde(deny_unknown_fields)]
 pub struct Register {
     subject: String,
@@ -122,6 +123,7 @@ impl Change for Register {
 }
 
 #[derive(Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
 #[serde(deny_unknown_fields)]
 pub struct Delete {
     subject: String,
@@ -188,6 +190,7 @@ impl Change for Delete {
 }
 
 #[derive(Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
 #[serde(deny_unknown_fields)]
 pub struct SetCompatibility {
     /// `None` changes the default of the registry.

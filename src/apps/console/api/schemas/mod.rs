@@ -5,7 +5,6 @@
 
 mod changes;
 
-use axum::http::Method;
 use futures::{StreamExt, stream};
 use ottla_api::authorizer::{Operation, Resource};
 use ottla_client_serdes::{Compatibility, Registry, RegistryError, SubjectVersion};
@@ -21,20 +20,13 @@ const WRONG_URL: &str = "There is no list of subjects at ottla.console.schema.re
 
 pub fn routes() -> Vec<Route> {
     let reads = [
-        Route::json(
-            Method::GET,
+        Route::get(
             "subjects",
             "List the subjects of the schema registry",
             view(),
             list,
         ),
-        Route::json(
-            Method::GET,
-            "subject",
-            "Show a version of a subject",
-            view(),
-            describe,
-        ),
+        Route::get("subject", "Show a version of a subject", view(), describe),
     ];
     let changes = [
         Route::change::<changes::Register>(),
@@ -44,7 +36,7 @@ pub fn routes() -> Vec<Route> {
     reads.into_iter().chain(changes.into_iter().flatten()).collect()
 }
 
-fn view<I>() -> Access<I> {
+fn view<I: 'static>() -> Access<I> {
     Access::filtered_by(Operation::DescribeConfigs, Resource::Cluster)
         .and(Access::filtered_by(Operation::Describe, Resource::Topic))
 }
@@ -112,6 +104,7 @@ fn change_denied(call: &Call) -> Option<String> {
 }
 
 #[derive(Clone, Copy, Default, Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
 #[serde(rename_all = "snake_case")]
 enum Column {
     #[default]
@@ -119,6 +112,7 @@ enum Column {
 }
 
 #[derive(Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
 struct ListQuery {
     topic: Option<String>,
     #[serde(flatten)]
@@ -126,6 +120,7 @@ struct ListQuery {
 }
 
 #[derive(Serialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema), schemars(rename = "SubjectList"))]
 struct List {
     #[serde(flatten)]
     page: Page<Row>,
@@ -136,6 +131,7 @@ struct List {
 
 /// A subject with its latest version.
 #[derive(Default, Serialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema), schemars(rename = "SubjectRow"))]
 struct Row {
     name: String,
     topic: Option<String>,
@@ -175,15 +171,16 @@ async fn list(call: Call, query: ListQuery) -> Result<List, Error> {
         .collect();
     let results: Vec<_> = stream::iter(lookups).buffered(REQUESTS_MAX).collect().await;
     let failure = results.into_iter().find_map(Result::err);
-    page.gaps
-        .extend(failure.map(|error| call.gap("versions", None, None, error.into())));
+    page.omissions
+        .extend(failure.map(|error| call.omission("versions", None, None, error.into())));
     let mut default_compatibility = None;
     if call.allows_on_cluster(Operation::DescribeConfigs) {
         match registry.default_compatibility().await {
             Ok(level) => default_compatibility = level,
-            Err(error) => page
-                .gaps
-                .push(call.gap("default compatibility", None, None, error.into())),
+            Err(error) => {
+                page.omissions
+                    .push(call.omission("default compatibility", None, None, error.into()))
+            }
         }
     }
     Ok(List {
@@ -200,6 +197,7 @@ async fn add_latest(registry: &Registry, row: &mut Row) -> Result<(), RegistryEr
 }
 
 #[derive(Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
 struct SubjectQuery {
     subject: String,
     /// The latest version by default.
@@ -207,6 +205,7 @@ struct SubjectQuery {
 }
 
 #[derive(Serialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema), schemars(rename = "SubjectDetails"))]
 struct Description {
     #[serde(flatten)]
     selected: Version,
@@ -217,6 +216,7 @@ struct Description {
 }
 
 #[derive(Serialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
 struct Version {
     version: i32,
     id: u32,
@@ -227,6 +227,7 @@ struct Version {
 }
 
 #[derive(Serialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
 struct ReferenceView {
     name: String,
     /// `None` if the user may not see the subject.

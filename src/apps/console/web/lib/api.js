@@ -5,10 +5,10 @@ import { queryString } from "./route.js";
 import { session } from "./session.js";
 
 /** @typedef {import("./route.js").Query} Query */
-/** @typedef {{broker: number | null, subject: string, partitions: number | null, code: string, message: string}} Gap */
+/** @typedef {{broker: number | null, subject: string, partitions: number | null, code: string, message: string}} Omission */
 /**
  * @template T
- * @typedef {{items: T[], total: number, offset: number, gaps?: Gap[]}} Page
+ * @typedef {{items: T[], total: number, offset: number, omissions?: Omission[]}} Page
  */
 
 /** Without a limit, a connection that is silently lost would stop the polling, and old figures would look current. */

@@ -116,7 +116,7 @@ function Connectors() {
     <${Loaded} resource=${resource}>${(page) => html`
       <${Table} caption="Connectors" columns=${columns} rowKey=${(row) => `${row.cluster}.${row.name}`} list=${list}
         page=${page} isLoading=${resource.isLoading}
-        empty=${html`<${NoConnectors} isComplete=${page.gaps.length === 0} />`} />`}
+        empty=${html`<${NoConnectors} isComplete=${page.omissions.length === 0} />`} />`}
     <//>`;
 }
 

@@ -27,7 +27,7 @@ import { Members, Partitions, Rebalances, recordLink } from "./group/tables.js";
  * @property {{member: string, role: string, subtopology: string, partitions: number[]}[] | null} tasks
  * @property {{topic: string | null, records: string | null} | null} dead_letters
  * @property {string[]} operations
- * @property {import("../lib/api.js").Gap[]} gaps
+ * @property {import("../lib/api.js").Omission[]} omissions
  */
 
 const CHARTS = [
@@ -50,8 +50,8 @@ const ADVICE = {
 const UNSAMPLED =
   "Apache Kafka coordinates this group and keeps no samples, so it is unknown whether the group is stuck.";
 
-const hasKafkaCoordinator = (/** @type {Details} */ { gaps, coordinator }) =>
-  gaps.some((gap) => gap.broker === coordinator && gap.code === "unsupported");
+const hasKafkaCoordinator = (/** @type {Details} */ { omissions, coordinator }) =>
+  omissions.some((omission) => omission.broker === coordinator && omission.code === "unsupported");
 
 const denial = (/** @type {Details} */ { group, operations }, /** @type {"Read" | "Delete"} */ operation) =>
   !operations.includes(operation.toLowerCase()) && `You lack the permission ${operation} on group ${group.name}.`;
@@ -155,7 +155,7 @@ export default function Group({ group: name }) {
   /** @type {Details | undefined} */
   const details = resource.data;
   // Brokers do not sample share groups, and a user without the permission already sees a notice.
-  const hasHistory = details?.group.type !== "share" && !details?.gaps.some((gap) => gap.subject === "history");
+  const hasHistory = details?.group.type !== "share" && !details?.omissions.some((omission) => omission.subject === "history");
   return html`
     <${PageHeader} title=${name} crumbs=${[{ label: "Groups", href: href(["groups"]) }]}
       status=${details && html`<${Verdict} group=${details.group} />`}
@@ -167,7 +167,7 @@ export default function Group({ group: name }) {
       ${
         hasTopics(details.group) &&
         html`<${Figures} ...${details} />
-        ${hasHistory && !hasKafkaCoordinator(details) && html`<${History} charts=${CHARTS} subject=${name} hidesGaps />`}
+        ${hasHistory && !hasKafkaCoordinator(details) && html`<${History} charts=${CHARTS} subject=${name} hidesOmissions />`}
         <${Partitions} ...${details} denied=${denial(details, "Read")} />`
       }
       <${Members} ...${details} />

@@ -37,7 +37,7 @@ const subjects = (/** @type {Source[]} */ sources) => conjunction.format(sources
 function limitations(/** @type {Source[]} */ sources) {
   const notes = sources.flatMap(({ subject, resource: { data, error } }) => [
     ...(error ? [`Failed to check ${subject}. ${error.message}`] : []),
-    ...(data?.gaps ?? []).map((gap) => gap.message),
+    ...(data?.omissions ?? []).map((omission) => omission.message),
     ...(data?.unchecked ?? []).map((what) => `Not checked: ${what}.`),
   ]);
   return [...new Set(notes)];
@@ -76,8 +76,8 @@ function Figures({ health, reports, groups, connectors }) {
   const disk = fullestDisk(disks);
   const stored = disks.reduce((sum, one) => sum + BigInt(one.used_bytes), 0n);
   const count = (resource) =>
-    resource.data && (resource.data.total > 0 || resource.data.gaps.length === 0)
-      ? `${integer(resource.data.total)}${resource.data.gaps.length ? "+" : ""}`
+    resource.data && (resource.data.total > 0 || resource.data.omissions.length === 0)
+      ? `${integer(resource.data.total)}${resource.data.omissions.length ? "+" : ""}`
       : pending(resource);
   const link = (path, label) => html`<a href=${href([path])}>${label}<${Icon} name="right" /></a>`;
   return html`<${Stats}>
@@ -89,7 +89,7 @@ function Figures({ health, reports, groups, connectors }) {
     <${Stat} label=${link("groups", "Groups")} detail="Of all types">${count(groups)}<//>
     ${connectors && html`<${Stat} label=${link("connect", "Connectors")} detail="Sources and sinks">${count(connectors)}<//>`}
     <${Stat} label="Fullest disk" tone=${disk && diskTone(disk)}
-      detail=${disk && `${reports.data.gaps.length ? "At least " : ""}${bytes(stored)} in all replicas`}>
+      detail=${disk && `${reports.data.omissions.length ? "At least " : ""}${bytes(stored)} in all replicas`}>
       ${disk ? percent(Number(diskUsage(disk))) : pending(reports)}<//>
   <//>`;
 }
@@ -124,7 +124,7 @@ const NO_TOPICS = html`<${Empty} icon="topic" title="No topics yet" level="3">
 function BusiestTopics() {
   const busiest = useApi("topics", { ...BUSIEST_TOPICS, limit: 8 }, POLL);
   // Topics with a leader on Apache Kafka have no rate, and would rank below the idle ones.
-  const lacksRates = busiest.data?.gaps.some((gap) => gap.code === "unsupported");
+  const lacksRates = busiest.data?.omissions.some((omission) => omission.code === "unsupported");
   const largest = useApi(lacksRates ? "topics" : null, { ...LARGEST_TOPICS, limit: 8 }, POLL);
   const { data, error, reload } = lacksRates ? largest : busiest;
   const [title, order] = lacksRates ? ["Largest topics", LARGEST_TOPICS] : ["Busiest topics", BUSIEST_TOPICS];

@@ -17,14 +17,14 @@ export const Notice = ({ tone = "info", title, action, children }) =>
 
 /**
  * Says what a partial result lacks. Renders nothing for a complete one.
- * @param {{gaps?: import("../lib/api.js").Gap[]}} props
+ * @param {{omissions?: import("../lib/api.js").Omission[]}} props
  */
-export function Gaps({ gaps = [] }) {
-  const messages = [...new Set(gaps.map((gap) => gap.message))];
+export function Omissions({ omissions = [] }) {
+  const messages = [...new Set(omissions.map((omission) => omission.message))];
   if (messages.length === 0) return null;
   const list = html`<ul>${messages.map((message) => html`<li>${message}</li>`)}</ul>`;
   const folded = html`<details><summary>${messages.length} reasons</summary>${list}</details>`;
-  return html`<${Notice} tone=${gaps.every((gap) => ["forbidden", "unsupported"].includes(gap.code)) ? "info" : "warn"}
+  return html`<${Notice} tone=${omissions.every((omission) => ["forbidden", "unsupported"].includes(omission.code)) ? "info" : "warn"}
     title="Some figures are missing.">
     ${messages.length === 1 ? messages[0] : messages.length <= 3 ? list : folded}
   <//>`;
@@ -65,7 +65,7 @@ export const Loading = ({ lines = 6 }) =>
   </div>`;
 
 /**
- * Renders the result of `useApi`: the placeholder, the error, or the gaps followed by `children(data)`.
+ * Renders the result of `useApi`: the placeholder, the error, or the omissions followed by `children(data)`.
  * @template T
  * @param {{resource: import("../lib/hooks.js").Resource<T>, children: (data: T) => Children}} props
  */
@@ -74,7 +74,7 @@ export function Loaded({ resource: { data, error, reload }, children }) {
     return error ? html`<${ErrorState} error=${error} onRetry=${reload} />` : html`<${Loading} />`;
   return html`
     ${error && html`<${Notice} tone="bad" title="These figures are out of date.">${error.message}<//>`}
-    <${Gaps} gaps=${/** @type {any} */ (data).gaps} />
+    <${Omissions} omissions=${/** @type {any} */ (data).omissions} />
     ${children(data)}`;
 }
 

@@ -7,7 +7,7 @@ import { html } from "../lib/preact.js";
 import { setQuery, useRoute } from "../lib/route.js";
 import { Segmented } from "./button.js";
 import { TimeChart } from "./chart.js";
-import { Gaps, Notice } from "./feedback.js";
+import { Omissions, Notice } from "./feedback.js";
 import { Section } from "./page.js";
 
 /**
@@ -53,9 +53,9 @@ function events({ series, times_ms }, marks) {
  * @param {string} [props.title]
  * @param {string} [props.subject] The topic or group.
  * @param {number | string} [props.broker] Shows only this broker.
- * @param {boolean} [props.hidesGaps] For a screen that already names the brokers without client data.
+ * @param {boolean} [props.hidesOmissions] For a screen that already names the brokers without client data.
  */
-export function History({ charts, title = "History", subject, broker, hidesGaps }) {
+export function History({ charts, title = "History", subject, broker, hidesOmissions }) {
   const range = useRoute().query.range === "day" ? "day" : "hour";
   const metrics = [...new Set(charts.flatMap((chart) => Object.keys({ ...chart.metrics, ...chart.marks })))].join();
   const { data, error } = useApi("history", { metrics, subject, broker, range }, { everyMs: REFRESH_MS });
@@ -69,7 +69,7 @@ export function History({ charts, title = "History", subject, broker, hidesGaps 
   const isAbsent = error && !data;
   return html`<${Section} title=${title} actions=${!isAbsent && ranges}>
     ${error && html`<${Notice} tone=${error.code === "forbidden" ? "info" : "warn"}>${error.message}<//>`}
-    ${!hidesGaps && html`<${Gaps} gaps=${data?.gaps} />`}
+    ${!hidesOmissions && html`<${Omissions} omissions=${data?.omissions} />`}
     ${!isAbsent && html`<div class="grid">${drawn}</div>`}
   <//>`;
 }

@@ -9,7 +9,7 @@ import { useSession } from "../lib/session.js";
 import { searchKinds } from "../registry.js";
 import { Button } from "./button.js";
 import { Dialog } from "./dialog.js";
-import { Gaps, Notice } from "./feedback.js";
+import { Omissions, Notice } from "./feedback.js";
 import { Icon } from "./icon.js";
 
 const SEARCH_DELAY_MS = 100;
@@ -79,7 +79,7 @@ export function Palette({ entries, onClose }) {
       <${Button} kind="quiet" icon="close" label="Close" onClick=${onClose} />
     </div>
     ${error && html`<${Notice} tone="bad">${error.message}<//>`}
-    <${Gaps} gaps=${data?.gaps} />
+    <${Omissions} omissions=${data?.omissions} />
     <ul id="results" role="listbox" aria-label="Results" hidden=${results.length === 0}>
       ${results.map(
         (result, index) => html`<li id="result-${index}" role="option" aria-selected=${index === active}

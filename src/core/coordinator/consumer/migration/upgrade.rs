@@ -70,7 +70,7 @@ pub(in crate::consumer) fn upgrade(
             .ids(names.iter().copied())
             .into_iter()
             .map(partitions)
-            .sum()
+            .sum::<usize>()
     {
         group.metadata_hash = metadata_hash::of_topics(names, topics);
     }

@@ -2,7 +2,7 @@
 /** The list of brokers. Versions, disks and the health check arrive separately, because they wait for the brokers. */
 
 import { html } from "../../lib/preact.js";
-import { Gaps, Loaded } from "../../ui/feedback.js";
+import { Omissions, Loaded } from "../../ui/feedback.js";
 import { History } from "../../ui/history.js";
 import { Problems } from "../../ui/problems.js";
 import { Table } from "../../ui/table.js";
@@ -68,7 +68,7 @@ function Overview({ cluster }) {
   return html`
     <${Table} caption="Brokers" columns=${columns(cluster, reports, health)} rows=${cluster.brokers}
       rowKey=${({ id }) => id} />
-    <${Gaps} gaps=${reports.data?.gaps} />
+    <${Omissions} omissions=${reports.data?.omissions} />
     ${problems.length > 0 && html`<${Problems} problems=${problems} />`}
     <${History} charts=${Object.values(CHARTS)} />`;
 }

@@ -78,19 +78,19 @@ function Open() {
   <//>`;
   return html`<${Section} title="Open transactions" actions=${html`<${Filter} list=${list} label="Filter by id" />`}
     description="Consumers with read_committed wait at the first record of an open transaction.">
-    <${Loaded} resource=${useApi("cluster/transactions", {}, { everyMs: 5000 })}>${({ transactions, gaps }) => html`
+    <${Loaded} resource=${useApi("cluster/transactions", {}, { everyMs: 5000 })}>${({ transactions, omissions }) => html`
       <${Table} caption="Open transactions" columns=${OPEN_COLUMNS} rowKey=${(row) => row.transactional_id} list=${list}
         page=${localPage(list, transactions, OPEN_COLUMNS, (row) => row.transactional_id)}
-        empty=${empty(gaps.length === 0)} />`}
+        empty=${empty(omissions.length === 0)} />`}
     <//>
   <//>`;
 }
 
 function Hanging({ denied }) {
-  const content = ({ transactions, gaps }) => {
+  const content = ({ transactions, omissions }) => {
     if (transactions.length === 0)
       return (
-        gaps.length === 0 && html`<${Notice} tone="good">No transaction hangs in the topics that you may read.<//>`
+        omissions.length === 0 && html`<${Notice} tone="good">No transaction hangs in the topics that you may read.<//>`
       );
     return html`<${Table} caption="Hanging transactions" columns=${hangingColumns(denied)} rows=${transactions}
       rowKey=${hangingKey} />`;

@@ -16,8 +16,8 @@ export const Since = ({ ms }) => ms && html`<small>Requests observed since <${Ti
 function Unused({ path, query = {}, caption, columns, empty }) {
   const list = useList({ sort: "name" });
   const resource = useApi(path, { ...list.query, ...query }, { everyMs: 15_000 });
-  const none = ({ gaps }) => html`<${Empty} icon="good" title=${empty}>
-    ${gaps.length > 0 && html`<p>Topics whose leaders have no client data are not checked.</p>`}<//>`;
+  const none = ({ omissions }) => html`<${Empty} icon="good" title=${empty}>
+    ${omissions.length > 0 && html`<p>Topics whose leaders have no client data are not checked.</p>`}<//>`;
   return html`
     <div class="toolbar spread">
       <${Filter} list=${list} label="Filter by name" /><${Since} ms=${resource.data?.since_ms} />

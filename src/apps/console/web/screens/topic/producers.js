@@ -61,9 +61,9 @@ export default function Producers({ topic }) {
     refusals,
     producer_ids,
     unobserved_partitions,
-    gaps,
+    omissions,
   }) => {
-    const isDenied = gaps.some((gap) => gap.subject === "client data" && gap.code === "forbidden");
+    const isDenied = omissions.some((omission) => omission.subject === "client data" && omission.code === "forbidden");
     const table = html`
       <div class="toolbar spread">
         <${Filter} list=${list} label="Filter producers" />
@@ -76,6 +76,6 @@ export default function Producers({ topic }) {
       ${!isDenied && table}
       ${refusals.length > 0 && html`<${Section} title="Refusals"><${RefusalTable} rows=${refusals} /><//>`}
       ${producer_ids.length > 0 && html`<${ProducerIds} ids=${producer_ids} partitions=${unobserved_partitions} />`}
-      ${!isDenied && html`<${History} charts=${CHARTS} subject=${topic.name} hidesGaps />`}`;
+      ${!isDenied && html`<${History} charts=${CHARTS} subject=${topic.name} hidesOmissions />`}`;
   }}<//>`;
 }

@@ -19,7 +19,7 @@ import { RecordTable } from "./table.js";
  * @property {string} undecodable
  * @property {{partition: number, searched: string, total: string | null, ends_at_open_transaction: boolean,
  *   problem: string | null}[]} partitions
- * @property {import("../../../lib/api.js").Gap[]} gaps
+ * @property {import("../../../lib/api.js").Omission[]} omissions
  * @property {string} cursor
  */
 
@@ -76,8 +76,8 @@ const pageNumber = (url) => Math.max(1, parseInt(url.page) || 1);
 const sum = (partitions, field) => partitions.reduce((sum, partition) => sum + BigInt(partition[field] ?? 0), 0n);
 
 /** Names the searched part of an incomplete search. It rounds down, so that it never claims too much. */
-function searchedPart(/** @type {Progress} */ { fraction, partitions, gaps }, order) {
-  if (gaps.length) return "the partitions that could be read";
+function searchedPart(/** @type {Progress} */ { fraction, partitions, omissions }, order) {
+  if (omissions.length) return "the partitions that could be read";
   const percent = Math.min(99, Math.floor(fraction * 100));
   const size = percent ? `${percent}%` : plural(sum(partitions, "searched"), "offset");
   return `the ${order === "newest_first" ? "newest" : "oldest"} ${size}`;
@@ -92,7 +92,7 @@ function summary({ records, progress, isRunning }, search, url) {
   const shown = first + (search.filter ? plural(count, "match", "matches") : plural(count, "record"));
   // Transaction markers and compacted records also have offsets.
   const total = sum(progress.partitions, "total");
-  if (progress.gaps.length) return `${shown} in ${searchedPart(progress, search.order)}`;
+  if (progress.omissions.length) return `${shown} in ${searchedPart(progress, search.order)}`;
   if (!search.filter && (url.back || !progress.is_complete)) {
     return `${first}${integer(count)} of up to ${plural(total, "record")}`;
   }
@@ -125,9 +125,9 @@ const Coverage = ({ progress: { partitions, fraction } }) =>
     </dl>
   </details>`;
 
-/** @param {{gaps?: import("../../../lib/api.js").Gap[]}} props */
-export const MissingPartitions = ({ gaps = [] }) =>
-  gaps.map(
+/** @param {{omissions?: import("../../../lib/api.js").Omission[]}} props */
+export const MissingPartitions = ({ omissions = [] }) =>
+  omissions.map(
     ({ partitions, message }) =>
       html`<${Notice} tone="warn" title="${plural(partitions ?? 0, "partition")} cannot be read.">${message}<//>`,
   );
@@ -139,13 +139,13 @@ function Caveats({ page: { progress, undecodable, error, isRunning }, search }) 
   const all = html`<${Button} kind="quiet" onClick=${() => changeSearch({ all: true })}>Search all partitions<//>`;
   const open = progress.partitions.filter((partition) => partition.ends_at_open_transaction).length;
   const uncommitted = html`<${Button} kind="quiet" onClick=${() => changeSearch({ uncommitted: true })}>Include them<//>`;
-  const unreadable = progress.gaps.length ? undefined : progress.partitions.find(({ problem }) => problem);
+  const unreadable = progress.omissions.length ? undefined : progress.partitions.find(({ problem }) => problem);
   const advice = unreadable
     ? `Partition ${unreadable.partition}: ${unreadable.problem}`
     : "You can choose the encoding under Options.";
   return html`
     ${error && html`<${Notice} tone="bad" title="The search has stopped.">${error.message}<//>`}
-    <${MissingPartitions} gaps=${progress.gaps} />
+    <${MissingPartitions} omissions=${progress.omissions} />
     ${
       undecodable > 0n &&
       html`<${Notice} tone="warn" title="${plural(undecodable, "record")} could not be decoded.">

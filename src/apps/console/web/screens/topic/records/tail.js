@@ -66,6 +66,6 @@ export function Tail({ search }) {
       <span>${notes.filter(Boolean).join(" · ")}</span>
     </div>
     ${stream.error && html`<${Notice} tone="bad" title="The tail has stopped.">${stream.error.message}<//>`}
-    <${MissingPartitions} gaps=${status?.gaps} />
+    <${MissingPartitions} omissions=${status?.omissions} />
     <${RecordTable} search=${search} records=${records} empty=${empty} />`;
 }

@@ -1,0 +1,116 @@
+//! Generates `docs/console-api.json` from the route table and the Rust types. `just types` checks the front end against that file.
+
+use std::fs;
+
+use axum::http::Method;
+use schemars::generate::SchemaSettings;
+use schemars::transform::{RecursiveTransform, Transform};
+use schemars::{Schema, SchemaGenerator};
+use serde_json::{Value, json};
+
+use super::Route;
+use crate::error::ErrorBody;
+
+/// Describes each `i64` as a string, as `crate::json` writes it.
+fn quote_longs(mut schema: Schema) -> Value {
+    let mut quote = RecursiveTransform(|schema: &mut Schema| {
+        if schema.get("format").is_some_and(|format| format == "int64") {
+            let is_optional = schema.get("type").is_some_and(Value::is_array);
+            let quoted = if is_optional {
+                json!(["string", "null"])
+            } else {
+                json!("string")
+            };
+            schema.insert("type".to_owned(), quoted);
+            schema.remove("default");
+        }
+    });
+    quote.transform(&mut schema);
+    schema.to_value()
+}
+
+fn query_parameters(input: &Value) -> Value {
+    let properties = input["properties"].as_object().into_iter().flatten();
+    let parameters = properties.map(|(name, schema)| {
+        let is_required = input["required"]
+            .as_array()
+            .is_some_and(|names| names.contains(&json!(name)));
+        json!({"name": name, "in": "query", "required": is_required, "schema": schema})
+    });
+    parameters.collect()
+}
+
+/// `x-authorization` lists the checks of the route. It is empty if the route needs no login.
+fn operation(route: &Route, outputs: &mut SchemaGenerator) -> Value {
+    let mut operation = json!({
+        "summary": route.summary,
+        "x-authorization": route.checks,
+        "responses": {"default": {"$ref": "#/components/responses/Error"}},
+    });
+    let output = quote_longs((route.schemas.output)(outputs));
+    if output["type"] == "null" {
+        operation["responses"]["3XX"] = json!({"description": "Redirect"});
+    } else {
+        operation["responses"]["200"] =
+            json!({"description": "Success", "content": {(route.content_type): {"schema": output}}});
+    }
+    // Few routes share an input type, so these schemas are inline.
+    let inputs = SchemaSettings::draft2020_12().with(|settings| settings.inline_subschemas = true);
+    let input = quote_longs((route.schemas.input)(&mut inputs.into_generator()));
+    if route.method == Method::POST {
+        operation["requestBody"] =
+            json!({"required": true, "content": {"application/json": {"schema": input}}});
+    } else {
+        operation["parameters"] = query_parameters(&input);
+    }
+    operation
+}
+
+fn document() -> Value {
+    let mut settings = SchemaSettings::draft2020_12().for_serialize();
+    settings.definitions_path = "/components/schemas".into();
+    let mut outputs = settings.into_generator();
+    let (mut paths, mut schemas) = (json!({}), json!({}));
+    for route in crate::api::routes() {
+        let (path, method) = (format!("/{}", route.path), route.method.as_str().to_lowercase());
+        paths[path][method] = operation(&route, &mut outputs);
+    }
+    let error = outputs.subschema_for::<ErrorBody<'_>>();
+    for (name, schema) in outputs.take_definitions(false) {
+        schemas[name] = quote_longs(schema.try_into().unwrap());
+    }
+    json!({
+        "openapi": "3.1.0",
+        "info": {"title": "Ottla console", "version": "1"},
+        "servers": [{"url": "api/v1"}],
+        "paths": paths,
+        "components": {
+            "schemas": schemas,
+            "responses": {"Error": {"description": "Error", "content": {"application/json": {"schema": error}}}},
+        },
+    })
+}
+
+#[test]
+fn the_file_matches_the_routes() {
+    let path = concat!(env!("CARGO_MANIFEST_DIR"), "/../../../docs/console-api.json");
+    if std::env::var_os("OTTLA_WRITE_DOCS").is_some() {
+        fs::write(path, format!("{:#}\n", document())).unwrap();
+    }
+    let found: Value = serde_json::from_slice(&fs::read(path).unwrap()).unwrap();
+    assert!(
+        found == document(),
+        "docs/console-api.json is out of date: OTTLA_WRITE_DOCS=1 cargo test --lib openapi"
+    );
+}
+
+/// `schemars` numbers types with the same name in the order of the routes, so a new route could change their meaning.
+#[test]
+fn schema_names_are_unique() {
+    for name in document()["components"]["schemas"].as_object().unwrap().keys() {
+        assert!(
+            !name.ends_with(char::is_numeric),
+            "{name} needs `schemars(rename)` or `schemars(inline)`"
+        );
+    }
+}
