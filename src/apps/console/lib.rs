@@ -29,7 +29,6 @@ use ottla_config::SettingError;
 use ottla_peers::PeerSettings;
 use ottla_wire::service::Service;
 
-pub use router::openapi;
 pub use server::Console;
 
 /// Data sources of the console.

@@ -136,6 +136,7 @@ fn rate_option(rate: Option<Long>) -> Option<String> {
 }
 
 #[derive(Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
 #[serde(deny_unknown_fields)]
 pub struct Rebalance {
     scope: Scope,
@@ -143,6 +144,7 @@ pub struct Rebalance {
 }
 
 #[derive(Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
 #[serde(rename_all = "snake_case")]
 enum Scope {
     All,
@@ -222,6 +224,7 @@ fn drain_difference(drain: Drain<'_>, old: &str, new: &str) -> Difference {
 }
 
 #[derive(Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
 #[serde(deny_unknown_fields)]
 pub struct Decommission {
     broker: i32,
@@ -274,6 +277,7 @@ impl Change for Decommission {
 }
 
 #[derive(Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
 #[serde(deny_unknown_fields)]
 pub struct CancelDecommission {
     broker: i32,
@@ -329,6 +333,7 @@ impl Change for CancelDecommission {
 }
 
 #[derive(Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
 #[serde(deny_unknown_fields)]
 pub struct SetReplicationFactor {
     topic: String,
