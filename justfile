@@ -18,7 +18,7 @@ fmt:
     ruff check --fix
 
 # Run all static checks.
-check: lint generated clippy doc
+check: lint generated types clippy doc
 
 # Check the format, the Python code, and the licences and sources of the dependencies.
 lint:
@@ -29,6 +29,11 @@ lint:
 # Check that the generated protocol code is current.
 generated:
     src/protocol/wire/generate.py --check "$(compat/lib/kafka-home.sh)"/libs/kafka-clients-*.jar
+
+# Check the console's front end against the types in docs/console-api.json. Needs Node.js.
+types:
+    npm --prefix src/apps/console/types ci --ignore-scripts --no-audit --no-fund
+    npm --prefix src/apps/console/types run check
 
 # Run clippy, with warnings as errors.
 clippy:

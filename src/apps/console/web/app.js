@@ -1,4 +1,3 @@
-// @ts-check
 /** Entry point: loads the session, then shows the login or the screen that the URL names. */
 
 import { keepSessionAlive, loadSession } from "./lib/api.js";

@@ -1,10 +1,8 @@
-// @ts-check
 /** Screens, tabs and search results of the console. A new one needs one line here and one module. */
 
 import { href } from "./lib/route.js";
 import { session } from "./lib/session.js";
 
-/** @typedef {import("./lib/session.js").Session} Session */
 /** @typedef {() => Promise<{default: import("preact").ComponentType<any>}>} Loader */
 
 /**
@@ -12,12 +10,12 @@ import { session } from "./lib/session.js";
  * @property {string} path Segments after `#/`. `:name` becomes a prop of the screen; `:name?` is optional.
  * @property {Loader} load
  * @property {string} [label] Text of the sidebar entry. A screen without it has no entry.
- * @property {import("./ui/icon.js").IconName} [icon]
+ * @property {IconName} [icon]
  * @property {string} [section] Heading in the sidebar. Sections appear in the order of their first screen.
- * @property {(session: Session) => boolean} [when] Hides the sidebar entry if false.
+ * @property {(session: Api.SessionView) => boolean} [when] Hides the sidebar entry if false.
  */
 
-/** @typedef {{id: string, label: string, load: Loader, when?: (session: Session) => boolean}} Tab */
+/** @typedef {{id: string, label: string, load: Loader, when?: (session: Api.SessionView) => boolean}} Tab */
 
 /**
  * `#/` opens the screen with the path "", or else the first one.
@@ -126,7 +124,7 @@ export const brokerTabs = [
 
 /**
  * Kinds of results of the quick search. The palette ignores other kinds.
- * @type {Record<string, {icon: import("./ui/icon.js").IconName, href: (name: string, segments: string[], detail: string) => string}>}
+ * @type {Record<string, {icon: IconName, href: (name: string, segments: string[], detail: string) => string}>}
  */
 export const searchKinds = {
   topic: { icon: "topic", href: (name) => href(["topics", name]) },

@@ -1,14 +1,11 @@
-// @ts-check
 /** Requests to the node's JSON API. Paths are relative to `api/v1/`. */
 
 import { queryString } from "./route.js";
 import { session } from "./session.js";
 
-/** @typedef {import("./route.js").Query} Query */
-/** @typedef {{broker: number | null, subject: string, partitions: number | null, code: string, message: string}} Omission */
 /**
  * @template T
- * @typedef {{items: T[], total: number, offset: number, omissions?: Omission[]}} Page
+ * @typedef {{items: T[], total: number, offset: number, omissions?: Api.Omission[]}} Page
  */
 
 /** Without a limit, a connection that is silently lost would stop the polling, and old figures would look current. */
@@ -17,7 +14,7 @@ const KEEP_ALIVE_INTERVAL_MS = 60_000;
 
 /** A failed request. `code` is the API's error code, or `network` if no response of the node arrived. */
 export class ApiError extends Error {
-  /** @param {{code: string, message: string, kafka_error?: string | null, retry_after_s?: number | null}} error */
+  /** @param {Partial<Omit<Api.Error, "code">> & {code: Api.ErrorCode | "network"}} error */
   constructor({ code, message, kafka_error = null, retry_after_s = null }) {
     super(message);
     this.code = code;
@@ -29,7 +26,7 @@ export class ApiError extends Error {
 const networkError = (message = "The node does not respond.") => new ApiError({ code: "network", message });
 
 /** Converts the API's error object. After the end of a session, it also brings up the login. */
-function apiError(error) {
+function apiError(/** @type {Api.Error} */ error) {
   if (error.code === "login_required") loadSession().catch(() => {});
   return new ApiError(error);
 }
@@ -46,6 +43,7 @@ async function send(path, { query = {}, body, signal }, isRetry = false) {
   const response = await fetch(`api/v1/${path}${queryString(query)}`, { ...init, signal }).catch(() => null);
   if (!response) throw networkError();
   if (response.ok) return response;
+  /** @type {Api.Error | undefined} */
   const error = (await response.json().catch(() => null))?.error;
   if (!error?.code) throw networkError(`The request failed with HTTP status ${response.status}.`);
   if (error.code !== "csrf" || isRetry) throw apiError(error);
@@ -59,13 +57,13 @@ async function send(path, { query = {}, body, signal }, isRetry = false) {
 /** @param {Response} response */
 const json = (response) => response.json().catch(() => Promise.reject(networkError("The response is incomplete.")));
 
-/** @type {(path: string, query?: Query, signal?: AbortSignal) => Promise<any>} */
+/** @type {<P extends Api.GetPath>(path: P, query?: Api.Parameters<P>, signal?: AbortSignal) => Promise<Api.Output<P>>} */
 export function get(path, query, signal) {
   const timeout = AbortSignal.timeout(READ_TIMEOUT_MS);
   return send(path, { query, signal: signal ? AbortSignal.any([signal, timeout]) : timeout }).then(json);
 }
 
-/** @type {(path: string, body: unknown, signal?: AbortSignal) => Promise<any>} */
+/** @type {<P extends Api.PostPath>(path: P, body: Api.Body<P>, signal?: AbortSignal) => Promise<Api.Output<P>>} */
 export const post = (path, body, signal) => send(path, { body, signal }).then(json);
 
 export const loadSession = async () => session.set(await get("session"));
@@ -86,8 +84,10 @@ export function keepSessionAlive() {
 
 /**
  * Reads a stream of JSON lines and yields the items of each chunk. Throws unless the stream's last line is `end`.
- * @param {string} path
- * @param {{query?: Query, body?: unknown, signal?: AbortSignal}} options
+ * @template {Api.StreamPath} P
+ * @param {P} path
+ * @param {{query?: Api.Parameters<P>, body?: Api.Body<P>, signal?: AbortSignal}} options
+ * @returns {AsyncGenerator<Api.Item<P>[]>}
  */
 export async function* stream(path, options) {
   const { body } = await send(path, options);
@@ -99,8 +99,9 @@ export async function* stream(path, options) {
     const lines = chunk.split("\n");
     lines[0] = unfinished + lines[0];
     unfinished = lines.pop() ?? "";
+    /** @type {Api.Line<Api.StreamPath>[]} */
     const messages = lines.filter(Boolean).map((line) => JSON.parse(line));
-    const items = messages.filter(({ type }) => type === "item").map(({ item }) => item);
+    const items = messages.filter((line) => line.type === "item").map(({ item }) => item);
     if (items.length) yield items;
     const last = messages.find(({ type }) => type === "end" || type === "error");
     if (last?.type === "error") throw apiError(last.error);

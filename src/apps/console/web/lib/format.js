@@ -1,4 +1,3 @@
-// @ts-check
 /** Formatting and parsing of numbers, sizes, durations and times. Exact values never pass through `Number`. */
 
 import { zone } from "./store.js";
@@ -43,10 +42,10 @@ export function duration(/** @type {Numeric} */ durationMs) {
   return unit && unitMs ? plural(Math.round((ms / unitMs) * 10) / 10, unit) : `${rounded.format(ms)} ms`;
 }
 
-const pad = (n, digits = 2) => String(n).padStart(digits, "0");
+const pad = (/** @type {number} */ n, digits = 2) => String(n).padStart(digits, "0");
 
 /** Offset of the chosen time zone at a time, in minutes east of UTC. */
-const offsetMinutes = (ms) => (zone.get() === "utc" ? 0 : -new Date(ms).getTimezoneOffset());
+const offsetMinutes = (/** @type {number} */ ms) => (zone.get() === "utc" ? 0 : -new Date(ms).getTimezoneOffset());
 
 /** Name of the chosen time zone at a time: "UTC", "UTC+5:30". */
 export function zoneName(timeMs = Date.now()) {
@@ -85,8 +84,8 @@ const SIZE_UNITS = { b: 1n, kb: 10n ** 3n, mb: 10n ** 6n, gb: 10n ** 9n, tb: 10n
 const BINARY_UNITS = { TiB: 1n << 40n, GiB: 1n << 30n, MiB: 1n << 20n, KiB: 1n << 10n };
 const INT64_MAX = "9223372036854775807";
 
-const isDuration = (name) => name.endsWith(".ms");
-const isSize = (name) => name.endsWith(".bytes");
+const isDuration = (/** @type {string} */ name) => name.endsWith(".ms");
+const isSize = (/** @type {string} */ name) => name.endsWith(".bytes");
 
 /** Examples of the units that `parseSetting` accepts for a key. */
 export function settingHint(/** @type {string} */ name) {

@@ -1,4 +1,3 @@
-// @ts-check
 /** Hooks that load, poll and stream data. Each cancels its request when its component goes away. */
 
 import { get, stream } from "./api.js";
@@ -7,7 +6,6 @@ import { queryString } from "./route.js";
 import { createStore } from "./store.js";
 
 /** @typedef {import("./api.js").ApiError} ApiError */
-/** @typedef {import("./route.js").Query} Query */
 
 /**
  * @template T
@@ -32,22 +30,22 @@ export const reloadAll = () => generation.set(generation.get() + 1);
 
 /**
  * Loads `path`, and again `everyMs` after each response while the tab is visible. A null path loads nothing.
- * @template [T=any]
- * @param {string | null} path
- * @param {Query} [query]
+ * @template {Api.GetPath} P
+ * @param {P | null} path
+ * @param {Api.Parameters<P>} [query]
  * @param {{everyMs?: number}} [options]
- * @returns {Resource<T>}
+ * @returns {Resource<Api.Output<P>>}
  */
-export function useApi(path, query = {}, { everyMs } = {}) {
-  const url = path && path + queryString(query);
-  const [state, setState] = useState(/** @type {{url?: string | null, data?: T, error?: ApiError}} */ ({}));
+export function useApi(path, query, { everyMs } = {}) {
+  const url = path && path + queryString(query ?? {});
+  const [state, setState] = useState(/** @type {{url?: string | null, data?: Api.Output<P>, error?: ApiError}} */ ({}));
   const [attempt, setAttempt] = useState(0);
   const isPaused = !visible.use() && everyMs !== undefined;
   useEffect(() => {
     if (path === null) return setState({});
     if (isPaused && state.url === url) return;
     const abort = new AbortController();
-    let timer;
+    let timer = 0;
     const load = async () => {
       const { data, error } = await get(path, query, abort.signal).then(
         (data) => ({ data, error: undefined }),
@@ -75,11 +73,12 @@ export function useApi(path, query = {}, { everyMs } = {}) {
 /**
  * Reads a stream. It starts again when the path, query or body changes. A null path reads nothing.
  * A page holds at most one stream, because browsers open only six connections to a host.
- * @param {string | null} path
+ * @template {Api.StreamPath} P
+ * @param {P | null} path
  * @param {object} options
- * @param {Query} [options.query]
- * @param {unknown} [options.body] Makes the request a POST.
- * @param {(items: any[]) => void} options.onItems
+ * @param {Api.Parameters<P>} [options.query]
+ * @param {Api.Body<P>} [options.body] Makes the request a POST.
+ * @param {(items: Api.Item<P>[]) => void} options.onItems Receives at least one item.
  * @param {() => void} [options.onStart] Runs before each connection; the place to discard earlier items.
  * @param {boolean} [options.isLive] Closes the stream in a hidden tab, and reconnects after a transient failure.
  */
@@ -98,7 +97,7 @@ export function useStream(path, options) {
     setCancelled("");
     if (path === null || isPaused) return setState({ status: "idle" });
     const abort = new AbortController();
-    let timer;
+    let timer = 0;
     const read = async () => {
       setState({ status: "open" });
       latest.current.onStart?.();
@@ -107,7 +106,8 @@ export function useStream(path, options) {
           if (!abort.signal.aborted) latest.current.onItems(items);
         }
         if (!abort.signal.aborted) setState({ status: "ended" });
-      } catch (/** @type {any} */ error) {
+      } catch (thrown) {
+        const error = /** @type {ApiError} */ (thrown);
         if (abort.signal.aborted) return;
         abort.abort();
         setState({ status: "failed", error });

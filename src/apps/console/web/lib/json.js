@@ -1,4 +1,3 @@
-// @ts-check
 /** JSON parser for record data. Unlike `JSON.parse`, it keeps all digits, the order of keys and duplicate keys. */
 
 /**
@@ -13,7 +12,9 @@ const SPACE = /[ \t\r\n]*/y;
 const LITERAL = /-?(?:0|[1-9]\d*)(?:\.\d+)?(?:[eE][+-]?\d+)?|true|false|null/y;
 const UNESCAPED = /[^"\\\x00-\x1f]*/y;
 const ESCAPE = /\\(?:["\\/bfnrt]|u[0-9a-fA-F]{4})/y;
+/** @type {Lookup<string, string>} */
 const ESCAPED = { b: "\b", f: "\f", n: "\n", r: "\r", t: "\t" };
+/** @type {Lookup<string, JsonNode["kind"]>} */
 const KINDS = { t: "boolean", f: "boolean", n: "null" };
 
 /** Decodes the source text of a string, including its quotes. */
@@ -31,16 +32,17 @@ export const unquote = (/** @type {string} */ text) =>
  */
 export function parseJson(source) {
   let position = 0;
-  const skip = (pattern) => {
+  const skip = (/** @type {RegExp} */ pattern) => {
     pattern.lastIndex = position;
     return pattern.test(source) && ((position = pattern.lastIndex), true);
   };
-  const accept = (char) => skip(SPACE) && source[position] === char && ++position > 0;
+  const accept = (/** @type {string} */ char) => skip(SPACE) && source[position] === char && ++position > 0;
 
   /** @returns {JsonNode | null} */
-  function value(depth) {
+  function value(/** @type {number} */ depth) {
     skip(SPACE);
     const start = position;
+    /** @type {(kind: JsonNode["kind"], entries?: JsonNode["entries"]) => JsonNode} */
     const node = (kind, entries) => ({ kind, text: source.slice(start, position), entries });
     if (accept('"')) {
       // One pattern for the whole string would overflow the stack of the regular expression engine on large values.
@@ -50,7 +52,9 @@ export function parseJson(source) {
     if (skip(LITERAL)) return node(KINDS[source[start]] ?? "number");
     const isObject = accept("{");
     if (depth >= DEPTH_MAX || !(isObject || accept("["))) return null;
+    /** @type {[JsonNode["kind"], string]} */
     const [kind, close] = isObject ? ["object", "}"] : ["array", "]"];
+    /** @type {[string | number, JsonNode][]} */
     const entries = [];
     while (!accept(close)) {
       if (entries.length && !accept(",")) return null;
@@ -73,6 +77,6 @@ export function parseJson(source) {
  * @param {(string | number)[]} path
  */
 export function fieldExpression(root, path) {
-  const isIdentifier = (key) => /^[A-Za-z_]\w*$/.test(key) && !/^(in|true|false|null)$/.test(key);
-  return root + path.map((key) => (isIdentifier(key) ? `.${key}` : `[${JSON.stringify(key)}]`)).join("");
+  const isIdentifier = (/** @type {string} */ key) => /^[A-Za-z_]\w*$/.test(key) && !/^(in|true|false|null)$/.test(key);
+  return root + path.map((key) => (isIdentifier(String(key)) ? `.${key}` : `[${JSON.stringify(key)}]`)).join("");
 }

@@ -1,4 +1,3 @@
-// @ts-check
 /**
  * Preact, its hooks and the `html` template tag.
  *
@@ -8,19 +7,15 @@
 
 import htm from "../vendor/htm/htm.module.js";
 
-/** @type {{preact: typeof import("preact"), preactHooks: typeof import("preact/hooks")}} */
-const { preact, preactHooks } = /** @type {any} */ (globalThis);
+const { preact, preactHooks } = window;
 
 export const { h, render } = preact;
 export const { useEffect, useErrorBoundary, useId, useLayoutEffect, useMemo, useRef, useState } = preactHooks;
 
-/** @type {(strings: TemplateStringsArray, ...values: unknown[]) => any} */
 export const html = htm.bind(h);
 
-/** @typedef {import("preact").ComponentChildren} Children */
-
 /** Joins the class names that are not false. */
-export const classes = (...names) => names.filter(Boolean).join(" ");
+export const classes = (/** @type {unknown[]} */ ...names) => names.filter(Boolean).join(" ");
 
 /**
  * Loads the style sheet of one screen: `await stylesheet(import.meta.resolve("./lineage.css"))`.

@@ -1,11 +1,10 @@
-// @ts-check
 /** Hash routing: `#/segment/segment?key=value` holds the whole state of a screen. */
 
 import { createStore } from "./store.js";
 
 /** @typedef {Record<string, string | number | bigint | boolean | null | undefined>} Query */
 
-function decode(segment) {
+function decode(/** @type {string} */ segment) {
   try {
     return decodeURIComponent(segment);
   } catch {

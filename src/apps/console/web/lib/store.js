@@ -1,4 +1,3 @@
-// @ts-check
 /** State that lives outside the component tree. */
 
 import { useLayoutEffect, useState } from "./preact.js";
@@ -9,6 +8,7 @@ import { useLayoutEffect, useState } from "./preact.js";
  * @param {T} value
  */
 export function createStore(value) {
+  /** @type {Set<(value: T) => void>} */
   const listeners = new Set();
   return {
     get: () => value,
@@ -29,13 +29,18 @@ export function createStore(value) {
   };
 }
 
-/** A store for a choice that the browser remembers. The first of `choices` is the default. */
+/**
+ * A store for a choice that the browser remembers. The first of `choices` is the default.
+ * @param {string} name
+ * @param {string[]} choices
+ */
 function createPreference(name, choices) {
   const key = `ottla.${name}`;
   const store = createStore(choices[0]);
   // Browsers that block site data throw on each access. The choice then lasts until the page is closed.
   try {
-    if (choices.includes(localStorage.getItem(key))) store.set(localStorage.getItem(key));
+    const saved = localStorage.getItem(key);
+    if (saved !== null && choices.includes(saved)) store.set(saved);
   } catch {}
   const set = (/** @type {string} */ choice) => {
     store.set(choice);

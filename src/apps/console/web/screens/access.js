@@ -1,4 +1,3 @@
-// @ts-check
 /** Access: ACLs, users, the permission check, denials, quotas and delegation tokens. */
 
 import { useApi } from "../lib/hooks.js";
@@ -17,7 +16,7 @@ const TABS = [
   { id: "tokens", label: "Tokens", load: () => import("./access/tokens.js") },
 ];
 
-/** @param {import("./access/parts.js").Summary} access */
+/** @param {Api.AccessSummary} access */
 function mode({ has_authorizer, allows_without_acls }) {
   if (!has_authorizer) return html`<${Badge} tone="warn">No authorizer<//>`;
   if (allows_without_acls === null) return null;

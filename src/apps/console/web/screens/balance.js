@@ -1,4 +1,3 @@
-// @ts-check
 /** The balancer: its state and controls, the obstacles, the load of the brokers, and the moves. */
 
 import { bytes, duration, integer, plural } from "../lib/format.js";
@@ -18,7 +17,10 @@ import { useCluster } from "./cluster/summary.js";
 /** Each response is a new plan, which takes seconds in a cluster with more partitions. */
 const SMALL_PARTITIONS_MAX = 10_000;
 
-/** Tone and title of each reason. `bad` means that waiting does not help. */
+/**
+ * Tone and title of each reason. `bad` means that waiting does not help.
+ * @type {Lookup<string, [Problem["tone"], string]>}
+ */
 const REASONS = {
   "too-few-brokers": ["bad", "Too few brokers"],
   racks: ["bad", "No broker in a suitable rack"],
@@ -34,15 +36,16 @@ const REASONS = {
   waiting: ["warn", "Moves are waiting"],
 };
 
-function affected({ partitions, examples }) {
+function affected(/** @type {Api.Obstacle} */ { partitions, examples }) {
   if (partitions === 0) return "";
   const names = examples.join(", ");
   return ` This concerns ${partitions === examples.length ? names : `${plural(partitions, "partition")}, such as ${names}`}.`;
 }
 
-/** @returns {import("../ui/problems.js").Problem[]} */
-function findings({ driver, driver_error: error, blocked }) {
+/** @returns {Problem[]} */
+function findings(/** @type {Api.Balance} */ { driver, driver_error: error, blocked }) {
   const ofDriver = { href: driver === null ? href(["cluster"]) : brokerHref(driver), area: "Broker" };
+  /** @type {Lookup<string, typeof ofDriver>} */
   const links = {
     "foreign-move": { href: href(["cluster", "reassignments"]), area: "Reassignments" },
     rejected: ofDriver,
@@ -54,10 +57,12 @@ function findings({ driver, driver_error: error, blocked }) {
     return { tone, title, cause, ...(links[obstacle.reason] ?? { href: href(["cluster"]), area: "Cluster" }) };
   });
   const title = driver === null ? "The balancer has no driver" : `The balancer on broker ${driver} fails`;
+  /** @type {Problem} */
   const failure = { tone: "bad", title, cause: error, ...ofDriver };
   return error ? [failure, ...problems] : problems;
 }
 
+/** @param {{balance: Api.Balance}} props */
 function State({ balance }) {
   if (balance.driver_error) return html`<${Badge} tone="bad">Failing<//>`;
   if (balance.is_paused) return html`<${Badge} tone="warn">Paused<//>`;
@@ -66,6 +71,7 @@ function State({ balance }) {
   return balance.is_idle ? html`<${Badge} tone="good">Idle<//>` : html`<${Badge} tone="warn">Waiting<//>`;
 }
 
+/** @param {{balance: Api.Balance, denied: Denial}} props */
 function Figures({ balance, denied }) {
   const { remaining_moves: moves, duration_ms: ms, automation, driver } = balance;
   const isUneven = Math.round(balance.deviation_percent) > balance.tolerance_percent;
@@ -87,11 +93,13 @@ function Figures({ balance, denied }) {
   <//>`;
 }
 
+/** @param {Api.Drained} props */
 const Drained = ({ broker, log_dir: path, steps }) =>
   html`<${Notice} tone="good" title=${path ? `${path} of broker ${broker} is empty.` : `Broker ${broker} is empty.`}>
     ${steps.length > 1 ? html`<ol>${steps.map((step) => html`<li>${step}</li>`)}</ol>` : steps[0]}
   <//>`;
 
+/** @param {{balance: Api.Balance, denied: Denial}} props */
 function Content({ balance, denied }) {
   const { requests, blocked } = balance;
   const [problems, omitted] = [findings(balance), blocked.total - blocked.items.length];
@@ -114,7 +122,7 @@ function Content({ balance, denied }) {
 
 export default function Balance() {
   const { cluster, deniedBalancing: denied } = useCluster();
-  const isLarge = cluster.data?.partitions > SMALL_PARTITIONS_MAX;
+  const isLarge = Number(cluster.data?.partitions) > SMALL_PARTITIONS_MAX;
   const resource = useApi("balance", {}, { everyMs: isLarge ? 15_000 : 3000 });
   const balance = resource.data;
   // If the status is unavailable, the user must still be able to pause and stop.
@@ -130,5 +138,5 @@ export default function Balance() {
           <${Action} id="rebalance" kind="primary" icon="balance" text="Rebalance" denied=${denied}><${Rebalance} /><//>`
       }
     <//>
-    <${Loaded} resource=${resource}>${() => html`<${Content} balance=${balance} denied=${denied} />`}<//>`;
+    <${Loaded} resource=${resource}>${(balance) => html`<${Content} balance=${balance} denied=${denied} />`}<//>`;
 }

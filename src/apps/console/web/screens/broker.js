@@ -1,4 +1,3 @@
-// @ts-check
 /** One broker: its key figures, above the tabs of `brokerTabs`. */
 
 import { duration, integer, plural } from "../lib/format.js";
@@ -23,13 +22,14 @@ import {
 
 /**
  * @typedef {object} TabProps
- * @property {import("./cluster/summary.js").Broker} broker
- * @property {import("../lib/hooks.js").Resource<any>} reports
- * @property {import("../lib/hooks.js").Resource<any>} health
+ * @property {Api.Broker} broker
+ * @property {Resource<Api.Reports>} reports
+ * @property {Resource<Api.Health>} health
  * @property {(operation: string) => string | null} denied
  * @property {string | null} deniedBalancing
  */
 
+/** @param {{repairs: Api.Repairs}} props */
 function LastScrub({ repairs }) {
   const ageMs = repairs.scrub_age_ms;
   const withoutPass = repairs.is_scrub_enabled ? "In progress" : "Disabled";
@@ -102,22 +102,22 @@ export default function Broker({ broker: id, tab }) {
   const { cluster, denied, deniedBalancing } = useCluster();
   const [reports, health] = [useReports(id), useHealth()];
   const broker = cluster.data?.brokers.find((broker) => String(broker.id) === id);
-  const props = { broker, reports, health, denied, deniedBalancing };
+  const props = broker && { broker, reports, health, denied, deniedBalancing };
   const status =
     broker &&
     html`<${BrokerState} broker=${broker} health=${health.data} />
-      ${cluster.data.controller === broker.id && html`<${Badge}>controller<//>`}
+      ${cluster.data?.controller === broker.id && html`<${Badge}>controller<//>`}
       ${broker.rack && html`<${Badge}>rack ${broker.rack}<//>`}`;
   const content = () =>
-    broker
+    props
       ? html`<${Markers} ...${props} /><${Figures} ...${props} />
         <${Tabs} label="Broker" tabs=${brokerTabs} base=${["cluster", "brokers", id]} current=${tab} props=${props} />`
       : html`<${Empty} icon="search" title="Not found"><p>The cluster has no broker ${id}.</p><//>`;
   return html`
     <${PageHeader} title="Broker ${id}" crumbs=${[{ label: "Cluster", href: href(["cluster"]) }]} status=${status}
       description=${broker && html`<code>${broker.endpoints.join(", ")}</code>`}>
-      ${broker && html`<${Actions} ...${props} />`}
-      ${broker?.state === "fenced" && html`<${Unregister} ...${props} />`}
+      ${props && html`<${Actions} ...${props} />`}
+      ${props?.broker.state === "fenced" && html`<${Unregister} ...${props} />`}
     <//>
     <${Loaded} resource=${cluster}>${content}<//>`;
 }

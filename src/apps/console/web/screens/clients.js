@@ -1,4 +1,3 @@
-// @ts-check
 /** The applications of the cluster and its refusals. With a principal and a client id in the URL, one application. */
 
 import { html } from "../lib/preact.js";

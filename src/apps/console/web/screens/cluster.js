@@ -1,4 +1,3 @@
-// @ts-check
 /** The cluster: its key figures and actions, above the tabs of `clusterTabs`. */
 
 import { integer, plural } from "../lib/format.js";
@@ -10,8 +9,10 @@ import { PageHeader, Stat, Stats, Tabs } from "../ui/page.js";
 import { ElectLeaders } from "./cluster/changes.js";
 import { useCluster } from "./cluster/summary.js";
 
+/** @param {Api.Brokers} props */
 function Figures({ brokers, controller, partitions, moving }) {
-  const sum = (field) => brokers.reduce((total, broker) => total + broker[field], 0);
+  const sum = (/** @type {"out_of_sync" | "electable" | "replicas"} */ field) =>
+    brokers.reduce((total, broker) => total + broker[field], 0);
   const fenced = brokers.filter(({ state }) => state === "fenced").length;
   const racks = new Set(brokers.map(({ rack }) => rack).filter(Boolean)).size;
   const [behind, electable] = [sum("out_of_sync"), sum("electable")];

@@ -1,4 +1,3 @@
-// @ts-check
 /** The connectors of all Kafka Connect clusters. */
 
 import { integer } from "../lib/format.js";
@@ -15,13 +14,12 @@ import { Badge, Count } from "../ui/value.js";
 import { CreateConnector } from "./connect/editor.js";
 import { capitalized, simpleName, State, Topics } from "./connect/summary.js";
 
-/** @typedef {import("../ui/table.js").Column<import("./connect/summary.js").Connector & {lag?: string | null}>} Column */
-
 const URL_SETTING = "ottla.console.connect.NAME.url";
 
-const failure = (row) => row.failure && html`<small class="clamped">${row.failure}</small>`;
+const failure = (/** @type {Api.ConnectorSummary} */ row) =>
+  row.failure && html`<small class="clamped">${row.failure}</small>`;
 
-/** @type {Record<string, Column>} */
+/** @type {Record<string, Column<Api.ConnectorSummary & Partial<Api.ConnectorRow>>>} */
 const COLUMNS = {
   name: {
     label: "Name",
@@ -88,6 +86,7 @@ function FromStatusTopic({ topic }) {
     <//>`;
 }
 
+/** @param {{isComplete: boolean}} props */
 const NoConnectors = ({ isComplete }) =>
   isComplete
     ? html`<${Empty} icon="connect" title="No connectors yet">

@@ -1,4 +1,3 @@
-// @ts-check
 /** One connector: its failures, key figures and actions, above its tabs. */
 
 import { integer, plural } from "../lib/format.js";
@@ -12,18 +11,7 @@ import { Badge, Count } from "../ui/value.js";
 import { Operate } from "./connect/changes.js";
 import { capitalized, simpleName, State, Topics } from "./connect/summary.js";
 
-/** @typedef {{exception: string | null, message: string | null, frames: string}} Cause */
-/** @typedef {{task: number | null, state: string, worker: string | null, causes: Cause[]}} Instance */
-
-/**
- * @typedef {object} TabProps
- * @property {import("./connect/summary.js").Connector} connector
- * @property {Instance[]} instances The connector instance, followed by the tasks.
- * @property {Record<string, string>} settings
- * @property {string | null} operate_denied
- * @property {string | null} edit_denied
- * @property {import("../lib/hooks.js").Resource<any>} offsets
- */
+/** @typedef {Api.ConnectorDetails & {offsets: Resource<Api.ConnectorOffsets>}} TabProps */
 
 const TABS = [
   { id: "tasks", label: "Tasks", load: () => import("./connect/tasks.js") },
@@ -32,9 +20,10 @@ const TABS = [
 ];
 const FAILURES_MAX = 5;
 
-const heading = (/** @type {Cause} */ { exception, message }) => [exception, message].filter(Boolean).join(": ");
+const heading = (/** @type {Api.TraceCause} */ { exception, message }) =>
+  [exception, message].filter(Boolean).join(": ");
 
-/** @param {{instances: Instance[]}} props Instances with the same root cause. */
+/** @param {{instances: Api.InstanceView[]}} props Instances with the same root cause. */
 function Failure({ instances }) {
   const { causes } = instances[0];
   const [root, ...outer] = causes;
@@ -62,7 +51,7 @@ function Failure({ instances }) {
 /** @param {TabProps} props */
 function Failures({ instances }) {
   const failed = instances.filter(({ state }) => state === "failed");
-  const cause = (/** @type {Instance} */ { causes: [root] }) => root && heading(root);
+  const cause = (/** @type {Api.InstanceView} */ { causes: [root] }) => root && heading(root);
   const groups = [...new Set(failed.map(cause))].map((text) => failed.filter((other) => cause(other) === text));
   return html`${groups.slice(0, FAILURES_MAX).map((group) => html`<${Failure} instances=${group} />`)}
     ${groups.length > FAILURES_MAX && html`<p class="soft">The tasks below list the other causes.</p>`}`;
@@ -95,12 +84,13 @@ function Figures({ connector, instances, offsets }) {
       <//>
       <${Stat} label="Cluster" detail="Runs on ${plural(workers.size, "worker")}">${connector.cluster}<//>
     <//>
-    <${Facts} items=${facts.filter(Boolean)} />`;
+    <${Facts} items=${facts.filter((fact) => Array.isArray(fact))} />`;
 }
 
 /** @param {TabProps} props */
 function Actions({ connector, instances, operate_denied: denied }) {
   const state = instances[0]?.state;
+  /** @type {(action: Parameters<typeof Operate>[0]["action"], rest?: {kind: "primary"}) => Children} */
   const button = (action, rest) =>
     html`<${Operate} key=${action} connector=${connector} action=${action} denied=${denied} ...${rest} />`;
   return [
@@ -124,7 +114,9 @@ export default function Connector({ cluster, connector, tab }) {
     <${PageHeader} title=${connector} crumbs=${[{ label: "Connect", href: href(["connect"]) }]} status=${status}>
       ${props && html`<${Actions} ...${props} />`}
     <//>
-    <${Loaded} resource=${resource}>${() => html`
+    <${Loaded} resource=${resource}>${() =>
+      props &&
+      html`
       <${Failures} ...${props} />
       <${Figures} ...${props} />
       <${Tabs} label="Connector" tabs=${TABS} base=${["connect", cluster, connector]} current=${tab} props=${props} />`}

@@ -1,4 +1,3 @@
-// @ts-check
 /** The only screen of a dedicated controller, which cannot serve topics or groups. */
 
 import { useApi } from "../lib/hooks.js";
@@ -9,9 +8,9 @@ import { PageHeader, Section, Stat, Stats } from "../ui/page.js";
 import { Table } from "../ui/table.js";
 import { Badge, Status, Unknown } from "../ui/value.js";
 
-/** @typedef {{id: number, rack: string | null, is_fenced: boolean, endpoints: string[]}} Broker */
+/** @typedef {Api.Nodes["brokers"][number]} Broker */
 
-/** @type {import("../ui/table.js").Column<Broker>[]} */
+/** @type {Column<Broker>[]} */
 const COLUMNS = [
   { label: "Broker", cell: ({ id }) => id },
   {

@@ -1,4 +1,3 @@
-// @ts-check
 /** One group: why it is behind, its lag over time, and its partitions, members and rebalances. */
 
 import { compact, duration, integer, plural, rate } from "../lib/format.js";
@@ -16,20 +15,11 @@ import { Absent, expiresSoon, hasTopics, LagChange, TimeLag, Verdict, verdictOf 
 import { Members, Partitions, Rebalances, recordLink } from "./group/tables.js";
 
 /**
- * The response of the route `group`.
- * @typedef {object} Details
- * @property {import("./group/summary.js").GroupSummary & {diagnosis: import("./group/summary.js").Diagnosis}} group
- * @property {number} coordinator
- * @property {string} assignor
- * @property {import("./group/tables.js").Member[]} members
- * @property {import("./group/tables.js").Partition[]} partitions
- * @property {{time_ms: string, reason: string}[]} rebalances
- * @property {{member: string, role: string, subtopology: string, partitions: number[]}[] | null} tasks
- * @property {{topic: string | null, records: string | null} | null} dead_letters
- * @property {string[]} operations
- * @property {import("../lib/api.js").Omission[]} omissions
+ * The response of the route `group`. Only a row of the list can lack the diagnosis.
+ * @typedef {Api.GroupDetails & {group: {diagnosis: Api.Diagnosis}}} Details
  */
 
+/** @type {import("../ui/history.js").Chart[]} */
 const CHARTS = [
   { title: "Lag in records", metrics: { group_lag: "Lag" }, marks: { group_rebalances: "Rebalance" } },
   {
@@ -39,6 +29,7 @@ const CHARTS = [
   },
 ];
 
+/** @type {Lookup<Api.Diagnosis["verdict"], string>} */
 const ADVICE = {
   stuck: "Consumers often fail on one record and retry it forever.",
   blocked: "Consumers with read_committed continue when the transaction commits or aborts.",
@@ -58,27 +49,33 @@ const denial = (/** @type {Details} */ { group, operations }, /** @type {"Read" 
 
 /** The links and buttons that lead from a verdict to its cause. */
 function nextSteps(/** @type {Details} */ details) {
-  const { verdict, topic, partition, offset, transaction } = details.group.diagnosis;
+  const { diagnosis } = details.group;
+  /** @type {(to: string, text: string, icon: IconName) => Children} */
   const link = (to, text, icon) => html`<a class="button" href=${to}><${Icon} name=${icon} />${text}</a>`;
-  switch (verdict) {
-    case "stuck":
+  switch (diagnosis.verdict) {
+    case "stuck": {
+      const { topic, partition, offset } = diagnosis;
       return html`${link(recordLink(topic, partition, offset), "Open the record", "search")}
         <${Action} id=${skipAction(topic, partition, offset)} icon="skip" text="Skip the record"
           denied=${denial(details, "Read")} />`;
-    case "blocked":
+    }
+    case "blocked": {
+      const { topic, partition, transaction } = diagnosis;
       return html`${link(href(["cluster", "transactions"]), "Show open transactions", "clock")}
         ${link(recordLink(topic, partition, transaction.first_offset), "Open the record", "search")}`;
+    }
     case "throttled":
       return link(href(["access", "quotas"]), "Show quotas", "access");
     case "skewed":
-      return link(href(["topics", topic, "partitions"]), "Show the topic's partitions", "topic");
+      return link(href(["topics", diagnosis.topic, "partitions"]), "Show the topic's partitions", "topic");
   }
 }
 
 /** @param {Details} details */
 function Explanation(details) {
   const { group, members } = details;
-  const { verdict, explanation, member: id } = group.diagnosis;
+  const { verdict, explanation } = group.diagnosis;
+  const id = verdict === "stuck" || verdict === "skewed" ? group.diagnosis.member : null;
   const { label, tone } = verdictOf(group);
   const member = members.find((member) => member.id === id);
   const steps = nextSteps(details);
@@ -93,6 +90,7 @@ function Explanation(details) {
 /** @param {Details} details */
 function Retention({ group, partitions }) {
   const tone = Number(group.deleted) > 0 ? "bad" : expiresSoon(group) ? "warn" : undefined;
+  /** @type {(value: Children, detail?: string) => Children} */
   const stat = (value, detail) => html`<${Stat} label="Until retention" detail=${detail} tone=${tone}>${value}<//>`;
   if (tone === "bad") return stat("Passed", `${plural(group.deleted ?? 0, "unread record")} deleted`);
   if (group.expires_in_ms === "0") return stat("Now", "Unread records may be deleted");
@@ -151,11 +149,11 @@ const Actions = (details) => html`
 
 /** @param {{group: string}} props */
 export default function Group({ group: name }) {
-  const resource = useApi("group", { group: name }, { everyMs: 5000 });
-  /** @type {Details | undefined} */
+  const resource = /** @type {Resource<Details>} */ (useApi("group", { group: name }, { everyMs: 5000 }));
   const details = resource.data;
   // Brokers do not sample share groups, and a user without the permission already sees a notice.
-  const hasHistory = details?.group.type !== "share" && !details?.omissions.some((omission) => omission.subject === "history");
+  const hasHistory =
+    details?.group.type !== "share" && !details?.omissions.some((omission) => omission.subject === "history");
   return html`
     <${PageHeader} title=${name} crumbs=${[{ label: "Groups", href: href(["groups"]) }]}
       status=${details && html`<${Verdict} group=${details.group} />`}

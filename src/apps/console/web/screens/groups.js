@@ -1,4 +1,3 @@
-// @ts-check
 /** The list of groups, with the most urgent verdicts first. */
 
 import { integer } from "../lib/format.js";
@@ -20,6 +19,7 @@ const TYPES = [
   { value: "streams", label: "Streams" },
 ];
 
+/** @param {{type?: string}} props */
 const NoGroups = ({ type }) =>
   type
     ? html`<${Empty} icon="group" title="No ${type} groups" />`

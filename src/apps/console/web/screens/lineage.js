@@ -1,10 +1,10 @@
-// @ts-check
 /** Lineage: the graph around a topic, and the topics and ACLs that are not in use. */
 
 import { html } from "../lib/preact.js";
 import { PageHeader, Tabs } from "../ui/page.js";
 
-const unused = (name) => () => import("./lineage/unused.js").then((module) => ({ default: module[name] }));
+const unused = (/** @type {"WithoutReaders" | "WithoutWriters" | "UnusedAcls"} */ name) => () =>
+  import("./lineage/unused.js").then((module) => ({ default: module[name] }));
 
 const TABS = [
   { id: "graph", label: "Graph", load: () => import("./lineage/graph.js") },

@@ -1,4 +1,3 @@
-// @ts-check
 /** The login. It appears in place of any screen, so the user continues at the same URL afterwards. */
 
 import { post } from "../lib/api.js";
@@ -28,17 +27,17 @@ export default function Login() {
   const target = segments[0] === "login" ? query.return_to : location.hash;
   const returnTo = target?.startsWith("#/") ? target : "#/";
 
-  const attempt = async (method, run) => {
+  const attempt = async (/** @type {string} */ method, /** @type {() => Promise<void>} */ run) => {
     setBusy(method);
     setError(undefined);
     await run().catch((error) => setError(error.message));
     setBusy("");
   };
-  const withPassword = (event) => {
+  const withPassword = (/** @type {FormEvent} */ event) => {
     event.preventDefault();
-    const credentials = Object.fromEntries(new FormData(event.currentTarget));
+    const { username, password } = /** @type {Fields} */ (Object.fromEntries(new FormData(event.currentTarget)));
     attempt("password", async () => {
-      session.set(await post("login", credentials));
+      session.set(await post("login", { username, password }));
       navigate(returnTo, { replace: true });
     });
   };

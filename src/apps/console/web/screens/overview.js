@@ -1,4 +1,3 @@
-// @ts-check
 /** The front page: problems, key figures, charts and the busiest topics. Each source has its own request. */
 
 import { bytes, integer, percent, plural, rate, ratio } from "../lib/format.js";
@@ -22,8 +21,8 @@ import { connectorFindings, groupFindings, refusalFindings } from "./overview/fi
 /**
  * @typedef {object} Source
  * @property {string} subject What it checks, in lower case.
- * @property {import("../lib/hooks.js").Resource<any>} resource
- * @property {(data: any) => import("../ui/problems.js").Problem[]} findings
+ * @property {Resource<Partial<Pick<Api.Reports, "omissions"> & Pick<Api.Health, "unchecked">>>} resource
+ * @property {Problem[]} problems
  */
 
 const POLL = { everyMs: 10_000 };
@@ -31,6 +30,18 @@ const BUSIEST_TOPICS = { sort: "records_per_second", order: "desc" };
 const LARGEST_TOPICS = { sort: "size_bytes", order: "desc" };
 
 const conjunction = new Intl.ListFormat("en");
+/**
+ * @template T
+ * @param {string} subject
+ * @param {Resource<T>} resource
+ * @param {(data: T) => Problem[]} findings
+ */
+const source = (subject, resource, findings) => ({
+  subject,
+  resource,
+  problems: resource.data ? findings(resource.data) : [],
+});
+
 const subjects = (/** @type {Source[]} */ sources) => conjunction.format(sources.map(({ subject }) => subject));
 
 /** Says which checks are incomplete, so that an empty list of problems is not mistaken for a healthy cluster. */
@@ -43,7 +54,7 @@ function limitations(/** @type {Source[]} */ sources) {
   return [...new Set(notes)];
 }
 
-/** @param {{sources: Source[], problems: import("../ui/problems.js").Problem[]}} props */
+/** @param {{sources: Source[], problems: Problem[]}} props */
 function Findings({ sources, problems }) {
   const pending = sources.filter(({ resource }) => resource.isLoading);
   const checked = sources.filter(({ resource }) => resource.data);
@@ -69,38 +80,47 @@ function Findings({ sources, problems }) {
   <//>`;
 }
 
+/**
+ * @param {object} props
+ * @param {Resource<Api.Health>} props.health
+ * @param {Resource<Api.Reports>} props.reports
+ * @param {Resource<Api.Output<"groups">>} props.groups
+ * @param {Resource<Api.ConnectorList> | false} props.connectors
+ */
 function Figures({ health, reports, groups, connectors }) {
-  const pending = (resource) => html`<${Pending} resource=${resource} />`;
-  const { brokers, fenced_brokers: fenced, topics, partitions } = health.data ?? {};
+  const pending = (/** @type {Resource<unknown>} */ resource) => html`<${Pending} resource=${resource} />`;
+  const fenced = health.data?.fenced_brokers;
   const disks = reports.data?.reports.flatMap((report) => report.disks ?? []) ?? [];
   const disk = fullestDisk(disks);
   const stored = disks.reduce((sum, one) => sum + BigInt(one.used_bytes), 0n);
-  const count = (resource) =>
+  const count = (/** @type {Resource<Api.Output<"groups" | "connectors">>} */ resource) =>
     resource.data && (resource.data.total > 0 || resource.data.omissions.length === 0)
       ? `${integer(resource.data.total)}${resource.data.omissions.length ? "+" : ""}`
       : pending(resource);
-  const link = (path, label) => html`<a href=${href([path])}>${label}<${Icon} name="right" /></a>`;
+  const link = (/** @type {string} */ path, /** @type {string} */ label) =>
+    html`<a href=${href([path])}>${label}<${Icon} name="right" /></a>`;
   return html`<${Stats}>
     <${Stat} label=${link("cluster", "Brokers")} tone=${fenced ? "bad" : undefined}
       detail=${health.data && (fenced ? `${fenced} fenced` : "None fenced")}>
-      ${health.data ? (fenced ? `${brokers} of ${brokers + fenced}` : brokers) : pending(health)}<//>
-    <${Stat} label=${link("topics", "Topics")} detail=${health.data && plural(partitions, "partition")}>
-      ${health.data ? integer(topics) : pending(health)}<//>
+      ${health.data ? (fenced ? `${health.data.brokers} of ${health.data.brokers + fenced}` : health.data.brokers) : pending(health)}<//>
+    <${Stat} label=${link("topics", "Topics")} detail=${health.data && plural(health.data.partitions, "partition")}>
+      ${health.data ? integer(health.data.topics) : pending(health)}<//>
     <${Stat} label=${link("groups", "Groups")} detail="Of all types">${count(groups)}<//>
     ${connectors && html`<${Stat} label=${link("connect", "Connectors")} detail="Sources and sinks">${count(connectors)}<//>`}
     <${Stat} label="Fullest disk" tone=${disk && diskTone(disk)}
-      detail=${disk && `${reports.data.omissions.length ? "At least " : ""}${bytes(stored)} in all replicas`}>
+      detail=${disk && `${reports.data?.omissions.length ? "At least " : ""}${bytes(stored)} in all replicas`}>
       ${disk ? percent(Number(diskUsage(disk))) : pending(reports)}<//>
   <//>`;
 }
 
-/** @returns {import("../ui/table.js").Column<any>[]} */
-function topicColumns(topics) {
+/** @returns {Column<Api.TopicRow>[]} */
+function topicColumns(/** @type {Api.TopicRow[]} */ topics) {
   const highest = Math.max(0, ...topics.map((topic) => topic.records_per_second ?? 0));
-  const records = ({ records_per_second: value }) =>
+  const records = (/** @type {Api.TopicRow} */ { records_per_second: value }) =>
     value === null ? html`<${Unknown} />` : html`<${Bar} ratio=${ratio(value, highest)}>${rate(value)}<//>`;
-  const traffic = ({ bytes_per_second: value }) =>
+  const traffic = (/** @type {Api.TopicRow} */ { bytes_per_second: value }) =>
     value === null ? html`<${Unknown} />` : bytesPerSecond(Math.ceil(value));
+  /** @type {(id: string, field: "producers" | "groups") => (topic: Api.TopicRow) => Children} */
   const tab = (id, field) => (topic) =>
     topic[field]
       ? html`<a class="figure" href=${href(["topics", topic.name, id])} aria-label="${topic[field]} ${field} of ${topic.name}">
@@ -148,13 +168,13 @@ export default function Overview() {
   const connectors = useApi(hasConnect ? "connectors" : null, { sort: "state", limit: 6 }, POLL);
   /** @type {Source[]} */
   const sources = [
-    { subject: "brokers and partitions", resource: health, findings: healthFindings },
-    { subject: "groups", resource: groups, findings: groupFindings },
-    ...(hasConnect ? [{ subject: "connectors", resource: connectors, findings: connectorFindings }] : []),
-    { subject: "refused clients", resource: refusals, findings: refusalFindings },
-    { subject: "disks and certificates", resource: reports, findings: reportFindings },
+    source("brokers and partitions", health, healthFindings),
+    source("groups", groups, groupFindings),
+    ...(hasConnect ? [source("connectors", connectors, connectorFindings)] : []),
+    source("refused clients", refusals, refusalFindings),
+    source("disks and certificates", reports, reportFindings),
   ];
-  const problems = sources.flatMap(({ resource, findings }) => (resource.data ? findings(resource.data) : []));
+  const problems = sources.flatMap(({ problems }) => problems);
   const tone = problems.some((problem) => problem.tone === "bad") ? "bad" : "warn";
   return html`
     <${PageHeader} title="Overview"

@@ -1,4 +1,3 @@
-// @ts-check
 /** The subjects of the schema registry. */
 
 import { integer } from "../lib/format.js";
@@ -14,7 +13,7 @@ import { Badge, Integer, Unknown } from "../ui/value.js";
 import { RegisterSchema, SetCompatibility } from "./schema/changes.js";
 import { levelName, NoRegistry, typeName } from "./schema/version.js";
 
-/** @type {import("../ui/table.js").Column<any>[]} */
+/** @type {Column<Api.SubjectRow>[]} */
 const COLUMNS = [
   { label: "Subject", sort: "name", cell: ({ name }) => html`<a href=${href(["schemas", name])}>${name}</a>` },
   {

@@ -1,4 +1,3 @@
-// @ts-check
 /** One subject: a version of its schema, or the differences between two versions. */
 
 import { integer, plural } from "../lib/format.js";
@@ -15,7 +14,7 @@ import { Badge, Unknown } from "../ui/value.js";
 import { DeleteSchema, RegisterSchema, SetCompatibility } from "./schema/changes.js";
 import { formatted, levelName, LEVELS, References, typeName } from "./schema/version.js";
 
-/** @typedef {{subject: string, selected: import("./schema/version.js").Version}} Props */
+/** @typedef {{subject: string, selected: Api.SubjectDetails}} Props */
 
 /** @param {Props} props */
 function Figures({ subject, selected: { version, versions, id, compatibility, topic, references, change_denied } }) {
@@ -26,7 +25,7 @@ function Figures({ subject, selected: { version, versions, id, compatibility, to
   const facts = [
     topic && ["Topic", html`<a href=${href(["topics", topic])}>${topic}</a>`],
     references.length > 0 && ["References", html`<${References} references=${references} />`],
-  ].filter(Boolean);
+  ].filter((fact) => Array.isArray(fact));
   return html`
     <${Stats}>
       <${Stat} label="Version" detail="${age} of ${plural(versions.length, "version")}">${integer(version)}<//>
@@ -43,13 +42,13 @@ function Figures({ subject, selected: { version, versions, id, compatibility, to
 function Text({ subject, selected: { version, versions, schema } }) {
   const { compare = "" } = useRoute().query;
   const other = useApi(compare ? "subject" : null, { subject, version: compare });
-  const options = (numbers) =>
+  const options = (/** @type {number[]} */ numbers) =>
     numbers.map((number) => ({ value: String(number), label: `Version ${number}` })).reverse();
   const others = [{ value: "", label: "Nothing" }, ...options(versions.filter((other) => other !== version))];
-  const show = ({ currentTarget: { value } }) =>
+  const show = (/** @type {FieldEvent} */ { currentTarget: { value } }) =>
     setQuery({ version: value, ...(value === compare && { compare: null }) });
   const text = formatted(schema);
-  const diff = (found) => {
+  const diff = (/** @type {Api.SubjectDetails} */ found) => {
     const texts = [formatted(found.schema), text];
     const [old, next] = found.version < version ? texts : texts.reverse();
     const label = `Changes from version ${Math.min(found.version, version)} to ${Math.max(found.version, version)}`;
@@ -83,7 +82,7 @@ export default function Subject({ subject }) {
           <${DeleteSchema} subject=${subject} selected=${selected} /><//>`
       }
     <//>
-    <${Loaded} resource=${resource}>${() => html`
+    <${Loaded} resource=${resource}>${(selected) => html`
       <${Figures} subject=${subject} selected=${selected} /><${Text} subject=${subject} selected=${selected} />`}
     <//>`;
 }

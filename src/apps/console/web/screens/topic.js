@@ -1,4 +1,3 @@
-// @ts-check
 /** One topic: its key figures and actions, above the tabs of `topicTabs`. */
 
 import { integer, plural } from "../lib/format.js";
@@ -16,36 +15,17 @@ import { AddPartitions, DeleteTopic, EditSetting, TrimTopic } from "./topic/chan
 import { hasRetention, Health, Retention, retentionText, sizeLimit } from "./topic/summary.js";
 
 /**
- * @typedef {object} Partition
- * @property {number} partition
- * @property {number | null} leader Null if the partition is offline.
- * @property {number} leader_epoch
- * @property {number[]} replicas
- * @property {number[]} isr
- * @property {number[]} adding Replicas that a reassignment adds.
- * @property {string | null} start_offset
- * @property {string | null} end_offset
- * @property {string | null} size_bytes
- */
-
-/**
- * @typedef {object} Remote
- * @property {string | null} size_bytes
- * @property {string | null} copy_lag_bytes Size of the segments that are due to be copied.
- * @property {string | null} error
- */
-
-/**
  * @typedef {object} TabProps
- * @property {import("./topic/summary.js").TopicSummary} topic
- * @property {Partition[]} partitions
+ * @property {Api.TopicSummary} topic
+ * @property {Api.PartitionRow[]} partitions
  * @property {(operation: string) => string | null} denied Why the user may not perform an operation, such as "write".
  */
 
 /** @returns {TabProps} */
-function tabProps({ topic, partitions, operations }) {
-  const aclName = (operation) => operation.replace(/(?:^|_)(.)/g, (_, letter) => letter.toUpperCase());
-  const denied = (operation) =>
+function tabProps(/** @type {Api.TopicDetails} */ { topic, partitions, operations }) {
+  const aclName = (/** @type {string} */ operation) =>
+    operation.replace(/(?:^|_)(.)/g, (_, letter) => letter.toUpperCase());
+  const denied = (/** @type {string} */ operation) =>
     operations.includes(operation) ? null : `You lack the permission ${aclName(operation)} on topic ${topic.name}.`;
   return { topic, partitions, denied };
 }
@@ -63,7 +43,7 @@ function RetentionStat({ topic, denied }) {
     hasRetention(topic) &&
     html`<${Action} id="retention" kind="quiet" icon="edit" label="Edit the retention" denied=${reason}>
       <${EditSetting} topic=${topic.name} name="retention.ms" entered=${entered} /><//>`;
-  const submit = (event) => {
+  const submit = (/** @type {FormEvent} */ event) => {
     event.preventDefault();
     setQuery({ dialog: "retention" });
   };
@@ -79,12 +59,12 @@ function RetentionStat({ topic, denied }) {
     ${edit && !reason && topic.retention_ms !== null ? field() : html`<${Retention} topic=${topic} />`}<//>`;
 }
 
-/** @param {Remote} props */
+/** @param {Api.Remote} props */
 const RemoteStat = ({ size_bytes, copy_lag_bytes }) => html`
   <${Stat} label="Remote size" detail=${html`Copy lag: <${Bytes} value=${copy_lag_bytes} />`}>
     <${Bytes} value=${size_bytes} /><//>`;
 
-/** @param {TabProps & {remote: Remote | null}} props */
+/** @param {TabProps & {remote?: Api.Remote | null}} props */
 function Figures({ topic, partitions, denied, remote }) {
   const leaders = new Set(partitions.map(({ leader }) => leader).filter((leader) => leader !== null));
   const replication = `${plural(topic.replication_factor, "replica")} each, ${plural(leaders.size, "leader")}`;
@@ -119,7 +99,9 @@ export default function Topic({ topic: name, tab }) {
     <${PageHeader} title=${name} crumbs=${[{ label: "Topics", href: href(["topics"]) }]} status=${status}>
       ${props && html`<${Actions} ...${props} />`}
     <//>
-    <${Loaded} resource=${resource}>${() => html`
+    <${Loaded} resource=${resource}>${() =>
+      props &&
+      html`
       ${remote?.error && html`<${Notice} tone="bad" title="Tiered storage fails.">${remote.error}<//>`}
       <${Figures} ...${props} remote=${remote} />
       <${Tabs} label="Topic" tabs=${topicTabs} base=${["topics", name]} current=${tab} props=${props} />`}

@@ -1,4 +1,3 @@
-// @ts-check
 /** The list of topics. */
 
 import { bytes, compact, integer, rate } from "../lib/format.js";
@@ -16,33 +15,21 @@ import { Absent } from "./group/summary.js";
 import { CreateTopic } from "./topic/changes.js";
 import { Health, Retention, sizeLimit } from "./topic/summary.js";
 
-/**
- * @typedef {object} Usage
- * @property {number | null} records_per_second
- * @property {number | null} bytes_per_second
- * @property {number | null} producers
- * @property {number | null} groups
- * @property {string | null} lag_max
- * @property {string | null} lag_max_group
- */
-
-/** @typedef {import("./topic/summary.js").TopicSummary & Usage} TopicSummary */
-
-function writeRate(/** @type {TopicSummary} */ { records_per_second: records, bytes_per_second: size }) {
+function writeRate(/** @type {Api.TopicRow} */ { records_per_second: records, bytes_per_second: size }) {
   if (records === null || size === null) return html`<${Unknown} />`;
   if (records === 0) return html`<span class="soft">idle</span>`;
   return html`<span class="number" title="${bytes(size)}/s">${rate(records)}</span>`;
 }
 
 /** A number of producers or groups, as a link to their tab. */
-function clients(/** @type {TopicSummary} */ topic, /** @type {number | null} */ count, /** @type {string} */ tab) {
+function clients(/** @type {Api.TopicRow} */ topic, /** @type {number | null} */ count, /** @type {string} */ tab) {
   if (count === null) return html`<${Unknown} />`;
   if (count === 0) return html`<${Absent} />`;
   return html`<a class="figure" href=${href(["topics", topic.name, tab])} aria-label="${count} ${tab} of ${topic.name}">
     ${integer(count)}</a>`;
 }
 
-function largestLag(/** @type {TopicSummary} */ { groups, lag_max: lag, lag_max_group: group }) {
+function largestLag(/** @type {Api.TopicRow} */ { groups, lag_max: lag, lag_max_group: group }) {
   if (groups === 0) return html`<${Absent} />`;
   if (lag === null || group === null) return html`<${Unknown} />`;
   return html`<a class="figure" href=${href(["groups", group])} title="Group ${group}">${compact(lag)}</a>`;
@@ -50,12 +37,12 @@ function largestLag(/** @type {TopicSummary} */ { groups, lag_max: lag, lag_max_
 
 /**
  * @param {(name: string) => string} link
- * @returns {import("../ui/table.js").Column<TopicSummary>[]}
+ * @returns {Column<Api.TopicRow>[]}
  */
 function columns(link) {
-  const name = (topic) =>
+  const name = (/** @type {Api.TopicRow} */ topic) =>
     html`<a href=${link(topic.name)}>${topic.name}</a> ${topic.is_internal && html`<${Badge}>internal<//>`}`;
-  const retention = (topic) =>
+  const retention = (/** @type {Api.TopicRow} */ topic) =>
     html`<span class="number" title=${sizeLimit(topic)}><${Retention} topic=${topic} /></span>`;
   return [
     { label: "Name", sort: "name", cell: name },
@@ -104,7 +91,8 @@ export default function Topics() {
   const { internal, setting } = useRoute().query;
   const list = useList({ sort: "name" });
   const topics = useApi("topics", { ...list.query, internal: internal === "true" }, { everyMs: 5000 });
-  const link = (name) => (setting ? href(["topics", name, "settings"], { filter: setting }) : href(["topics", name]));
+  const link = (/** @type {string} */ name) =>
+    setting ? href(["topics", name, "settings"], { filter: setting }) : href(["topics", name]);
   const dismiss = html`<${Button} kind="quiet" icon="close" label="Dismiss"
     onClick=${() => setQuery({ setting: null })} />`;
   return html`

@@ -1,4 +1,3 @@
-// @ts-check
 /** Buttons. A link that looks like one is `<a class="button">`. */
 
 import { classes, html, useEffect, useState } from "../lib/preact.js";
@@ -6,18 +5,18 @@ import { Icon } from "./icon.js";
 import { toast } from "./toast.js";
 
 /**
- * Other props go to the `button` element.
- * @param {object} props
- * @param {"primary" | "danger" | "quiet"} [props.kind]
- * @param {import("./icon.js").IconName} [props.icon]
- * @param {string} [props.label] Name of a button that shows only an icon.
- * @param {string | null | false} [props.denied] Why the user cannot use the button. A click shows this reason.
- * @param {boolean} [props.isBusy] Shows a spinner and ignores clicks, but keeps the focus.
- * @param {(event: MouseEvent) => void} [props.onClick]
- * @param {import("../lib/preact.js").Children} [props.children]
+ * @typedef {object} ButtonProps
+ * @property {"primary" | "danger" | "quiet"} [kind]
+ * @property {IconName} [icon]
+ * @property {string} [label] Name of a button that shows only an icon.
+ * @property {Denial} [denied] Why the user cannot use the button. A click shows this reason.
+ * @property {boolean} [isBusy] Shows a spinner and ignores clicks, but keeps the focus.
+ * @property {Children} [children]
  */
+
+/** @param {ButtonProps & Attributes} props Other props go to the `button` element. */
 export function Button({ kind, icon, label, denied, isBusy, onClick, children, ...rest }) {
-  const click = (event) => {
+  const click = (/** @type {ClickEvent} */ event) => {
     if (!denied && !isBusy) return onClick?.(event);
     event.preventDefault();
     if (denied) toast(denied, "info");
@@ -32,8 +31,8 @@ export function Button({ kind, icon, label, denied, isBusy, onClick, children, .
 async function copy(text) {
   if (navigator.clipboard) return navigator.clipboard.writeText(text);
   // Pages without TLS have no clipboard API.
-  const fill = (event) => {
-    event.clipboardData.setData("text/plain", text);
+  const fill = (/** @type {ClipboardEvent} */ event) => {
+    event.clipboardData?.setData("text/plain", text);
     event.preventDefault();
   };
   document.addEventListener("copy", fill);
@@ -42,7 +41,7 @@ async function copy(text) {
   if (!isCopied) throw new Error("The browser refused to copy.");
 }
 
-/** @param {{text: string, label?: string, icon?: import("./icon.js").IconName}} props */
+/** @param {{text: string, label?: string, icon?: IconName}} props */
 export function CopyButton({ text, label = "Copy", icon = "copy" }) {
   const [result, setResult] = useState("");
   useEffect(() => {
@@ -69,7 +68,7 @@ export const Command = ({ text }) =>
  * A choice between a few options that are all visible. An option with an icon shows only the icon.
  * @param {object} props
  * @param {string} props.label
- * @param {{value: string, label: string, icon?: import("./icon.js").IconName}[]} props.options
+ * @param {{value: string, label: string, icon?: IconName}[]} props.options
  * @param {string} props.value
  * @param {(value: string) => void} props.onChange
  */

@@ -1,4 +1,3 @@
-// @ts-check
 /** The dialog of every change: a form, the node's preview of the current input, and the confirmation. */
 
 import { post } from "../lib/api.js";
@@ -11,29 +10,24 @@ import { Field } from "./form.js";
 import { toast } from "./toast.js";
 import { SettingValue } from "./value.js";
 
-/**
- * @typedef {object} Preview
- * @property {string} summary
- * @property {{name: string, old: string | null, new: string | null}[]} differences
- * @property {string[]} consequences
- * @property {string} command
- * @property {string} fingerprint Makes the node refuse the change if its effect is no longer that of this preview.
- * @property {string | null} confirm The text that the user must type for a destructive change.
- */
-
 const UNFOLDED_ROWS_MAX = 6;
 const PREVIEW_DELAY_MS = 300;
 /** A change reaches this node's metadata shortly after the controller has committed it. */
 const PROPAGATION_MS = 1000;
 
-/** Returns the preview of `draft`, a change as JSON. Until `isCurrent`, the result belongs to an earlier draft. */
+/**
+ * Returns the preview of `draft`, a change as JSON. Until `isCurrent`, the result belongs to an earlier draft.
+ * @param {Api.ChangeName} name
+ * @param {string} draft
+ * @param {unknown} retryKey
+ */
 function usePreview(name, draft, retryKey) {
-  const [state, setState] = useState(/** @type {{draft?: string, preview?: Preview, error?: Error}} */ ({}));
+  const [state, setState] = useState(/** @type {{draft?: string, preview?: Api.PreviewBody, error?: Error}} */ ({}));
   const [attempt, setAttempt] = useState(0);
   useEffect(() => {
     if (!draft) return setState({});
     const abort = new AbortController();
-    const finish = (result) => abort.signal.aborted || setState({ draft, ...result });
+    const finish = (/** @type {typeof state} */ result) => abort.signal.aborted || setState({ draft, ...result });
     const load = () =>
       post(`changes/${name}/preview`, { change: JSON.parse(draft), confirm: null }, abort.signal).then(
         (preview) => finish({ preview }),
@@ -48,7 +42,7 @@ function usePreview(name, draft, retryKey) {
   return { ...state, isCurrent: state.draft === draft, retry: () => setAttempt(attempt + 1) };
 }
 
-/** @param {{differences: Preview["differences"]}} props */
+/** @param {{differences: Api.PreviewBody["differences"]}} props */
 function Differences({ differences }) {
   const hasOld = differences.some((difference) => difference.old !== null);
   const table = html`<table class="differences">
@@ -70,7 +64,7 @@ function Differences({ differences }) {
   return html`<details><summary>${differences.length} values change</summary>${table}</details>`;
 }
 
-/** @param {{preview: Preview}} props */
+/** @param {{preview: Api.PreviewBody}} props */
 const PreviewDetails = ({ preview: { summary, differences, consequences, command } }) => html`
   <p class="preview-summary" role="status">${summary}</p>
   ${differences.length > 0 && html`<${Differences} differences=${differences} />`}
@@ -79,19 +73,20 @@ const PreviewDetails = ({ preview: { summary, differences, consequences, command
 
 /**
  * The button applies only the change whose preview is on the screen.
+ * @template {Api.ChangeName} Name
  * @param {object} props
- * @param {string} props.name NAME in `changes/NAME/apply`.
+ * @param {Name} props.name NAME in `changes/NAME/apply`.
  * @param {string} props.title
  * @param {string} [props.submit] Text of the button; the title by default.
- * @param {(fields: Record<string, string>, form: FormData) => object | null} props.change
+ * @param {(fields: Fields, form: FormData) => Api.Change<Name> | null} props.change
  *   Builds the change from the named fields once all are valid. It returns null if there is nothing to change, and
  *   may throw an error with a message for the user.
- * @param {string | ((change: any) => string)} props.done Text of the toast after the change.
+ * @param {string | ((change: Api.Change<Name>) => string)} props.done Text of the toast after the change.
  * @param {unknown} [props.retryKey] The preview is repeated when this value changes.
- * @param {(change: any, result: Preview) => void} [props.onApplied]
+ * @param {(change: Api.Change<Name>, result: Api.PreviewBody) => void} [props.onApplied]
  * @param {() => void} [props.onClose] Needed only outside an `Action`.
- * @param {import("../lib/preact.js").Children} [props.action] A further button in the footer.
- * @param {import("../lib/preact.js").Children} [props.children] The form fields.
+ * @param {Children} [props.action] A further button in the footer.
+ * @param {Children} [props.children] The form fields.
  */
 export function ChangeDialog({
   name,
@@ -115,13 +110,13 @@ export function ChangeDialog({
     if (!form.current) return;
     try {
       const data = new FormData(form.current);
-      const fields = /** @type {Record<string, string>} */ (Object.fromEntries(data));
+      const fields = /** @type {Fields} */ (Object.fromEntries(data));
       const value = form.current.querySelector(".fields :invalid") ? null : change(fields, data);
       setDraft(value ? JSON.stringify(value) : "");
       setInputError("");
-    } catch (/** @type {any} */ error) {
+    } catch (error) {
       setDraft("");
-      setInputError(error.message);
+      setInputError(/** @type {Error} */ (error).message);
     }
   };
   // A render of the parent can add or remove fields.
@@ -129,7 +124,7 @@ export function ChangeDialog({
 
   const isDestructive = preview != null && preview.confirm !== null;
   const isReady = preview != null && isCurrent && (!isDestructive || typed === preview.confirm);
-  const apply = async (event) => {
+  const apply = async (/** @type {FormEvent} */ event) => {
     event.preventDefault();
     if (!isReady || outcome.isBusy) return;
     setOutcome({ draft, isBusy: true });
@@ -137,8 +132,11 @@ export function ChangeDialog({
     let result;
     try {
       const confirm = isDestructive ? typed : null;
-      result = await post(`changes/${name}/apply`, { change: applied, confirm, fingerprint: preview.fingerprint });
-    } catch (/** @type {any} */ error) {
+      /** @type {`changes/${Api.ChangeName}/apply`} */
+      const path = `changes/${name}/apply`;
+      result = await post(path, { change: applied, confirm, fingerprint: preview.fingerprint });
+    } catch (thrown) {
+      const error = /** @type {import("../lib/api.js").ApiError} */ (thrown);
       if (error.code === "conflict") retry();
       return form.current ? setOutcome({ draft, error }) : toast(error.message, "bad");
     }

@@ -1,4 +1,3 @@
-// @ts-check
 /** The time-series chart. `index.html` loads uPlot as a global, because its ES module is twice as large. */
 
 import { compact, timeParts, zoneName } from "../lib/format.js";
@@ -6,17 +5,17 @@ import { html, stylesheet, useEffect, useRef, useState } from "../lib/preact.js"
 import { theme, zone } from "../lib/store.js";
 import { Unknown } from "./value.js";
 
-/** @typedef {import("../lib/format.js").Numeric} Numeric */
-
 /**
  * @typedef {object} ChartProps
  * @property {string} title
  * @property {Numeric[]} timesMs In ascending order.
- * @property {{label: string, values: (Numeric | null)[]}[]} series At most 6. A null value interrupts the line.
- * @property {(value: Numeric) => string} [format] For the axis and the legend.
+ * @property {{label: string, values: (number | null)[]}[]} series At most 6. A null value interrupts the line.
+ * @property {(value: number) => string} [format] For the axis and the legend.
  * @property {{timeMs: Numeric, label: string}[]} [marks] Events, such as rebalances.
  * @property {(fromMs: string, toMs: string) => void} [onRange] Receives the range that the user has dragged over.
  */
+
+/** @typedef {Omit<ChartProps, "title"> & Required<Pick<ChartProps, "format" | "marks">>} Drawn */
 
 const HEIGHT = 180;
 const CHARACTER_PX = 6.5;
@@ -25,33 +24,49 @@ const RIGHT_PADDING_PX = 4;
 const TIME_STEPS_MS = [10, 30, 60, 120, 300, 600, 900, 1800, 3600, 7200, 10800, 21600, 43200].map((s) => s * 1000);
 const darkScheme = matchMedia("(prefers-color-scheme: dark)");
 
+/** @type {Promise<Window["uPlot"]> | undefined} */
 let library;
 const loadLibrary = () =>
-  (library ??= stylesheet(import.meta.resolve("../vendor/uplot/uPlot.min.css")).then(() => globalThis.uPlot));
+  (library ??= stylesheet(import.meta.resolve("../vendor/uplot/uPlot.min.css")).then(() => window.uPlot));
 
-/** Resolves a colour token for the canvas, which does not understand `light-dark()`. */
+/**
+ * Resolves a colour token for the canvas, which does not understand `light-dark()`.
+ * @param {HTMLElement} element
+ * @param {string} token
+ */
 function colour(element, token, alpha = 1) {
   element.style.color = `var(--${token})`;
   return getComputedStyle(element).color.replace(")", `, ${alpha})`);
 }
 
+/**
+ * @param {number} timeMs
+ * @param {number} stepMs
+ */
 function timeLabel(timeMs, stepMs) {
   const parts = timeParts(timeMs);
   return parts?.clock.slice(0, stepMs < 6e4 ? 8 : 5) ?? "";
 }
 
-/** Omits a label that the right edge of the chart would cut. */
+/**
+ * Omits a label that the right edge of the chart would cut.
+ * @type {(plot: Plot, times: number[], axis: number, stepPx: number, stepMs: number) => (string | null)[]}
+ */
 const timeLabels = (plot, times, _axis, stepPx, stepMs) =>
   times.map((ms) => {
     const label = timeLabel(ms, stepMs);
-    const roomPx = ((plot.scales.x.max - ms) / stepMs) * stepPx + RIGHT_PADDING_PX;
+    const roomPx = ((Number(plot.scales.x.max) - ms) / stepMs) * stepPx + RIGHT_PADDING_PX;
     return roomPx < (label.length * CHARACTER_PX) / 2 ? null : label;
   });
 
-/** Returns the fill below a line, which fades towards the time axis. */
+/**
+ * Returns the fill below a line, which fades towards the time axis.
+ * @param {HTMLElement} element
+ * @param {string} token
+ */
 function fade(element, token) {
   const [top, bottom] = [colour(element, token, 0.2), colour(element, token, 0.01)];
-  return ({ ctx, bbox }) => {
+  return (/** @type {Plot} */ { ctx, bbox }) => {
     const gradient = ctx.createLinearGradient(0, bbox.top, 0, bbox.top + bbox.height);
     gradient.addColorStop(0, top);
     gradient.addColorStop(1, bottom);
@@ -59,6 +74,7 @@ function fade(element, token) {
   };
 }
 
+/** @type {(plot: Plot, marks: Drawn["marks"], stroke: string) => void} */
 function drawMarks({ ctx, bbox, valToPos }, marks, stroke) {
   ctx.save();
   ctx.strokeStyle = stroke;
@@ -74,25 +90,37 @@ function drawMarks({ ctx, bbox, valToPos }, marks, stroke) {
   ctx.restore();
 }
 
-/** Returns the indexes of the values without a neighbour, which a line would not show. */
+/**
+ * Returns the indexes of the values without a neighbour, which a line would not show.
+ * @param {Plot} plot
+ * @param {number} seriesIndex
+ */
 function isolatedPoints(plot, seriesIndex) {
-  const values = plot.data[seriesIndex];
+  const values = /** @type {(number | null)[]} */ (plot.data[seriesIndex]);
   return values.flatMap((value, at) => (value != null && values[at - 1] == null && values[at + 1] == null ? [at] : []));
 }
 
-/** `latest.current` holds the current props, so that new data does not need a new plot. */
+/**
+ * `latest.current` holds the current props, so that new data does not need a new plot.
+ * @param {Window["uPlot"]} uPlot
+ * @param {HTMLElement} element
+ * @param {{current: Drawn}} latest
+ * @param {(index: number | null) => void} onCursor
+ * @returns {PlotOptions}
+ */
 function plotOptions(uPlot, element, latest, onCursor) {
   const font = `11px ${getComputedStyle(element).fontFamily}`;
   const axis = { font, stroke: colour(element, "faint"), ticks: { show: false } };
   const markColour = colour(element, "warn");
   const { series } = latest.current;
-  const select = (plot) => {
-    const { left, width } = plot.select;
-    const at = (x) => String(Math.round(plot.posToVal(x, "x")));
+  const select = (/** @type {Plot} */ plot) => {
+    const { left, width, top, height } = plot.select;
+    const at = (/** @type {number} */ x) => String(Math.round(plot.posToVal(x, "x")));
     if (width > 4) latest.current.onRange?.(at(left), at(left + width));
-    plot.setSelect({ left: 0, width: 0 }, false);
+    plot.setSelect({ left: 0, width: 0, top, height }, false);
   };
-  const valueLabels = (_, values) => values.map((value) => latest.current.format(value));
+  const valueLabels = (/** @type {Plot} */ _, /** @type {number[]} */ values) =>
+    values.map((value) => latest.current.format(value));
   return {
     width: element.clientWidth,
     height: HEIGHT,
@@ -135,19 +163,20 @@ function plotOptions(uPlot, element, latest, onCursor) {
  */
 export function TimeChart({ title, timesMs, series, format = compact, marks = [], onRange }) {
   const element = useRef(/** @type {HTMLElement | null} */ (null));
-  const [plot, setPlot] = useState(/** @type {any} */ (null));
+  const [plot, setPlot] = useState(/** @type {Plot | null} */ (null));
   const [cursor, setCursor] = useState(/** @type {number | null} */ (null));
   const [isDark, setDark] = useState(darkScheme.matches);
   const [hasFailed, setFailed] = useState(false);
-  const latest = useRef({});
+  const latest = useRef(/** @type {Drawn} */ ({}));
   latest.current = { timesMs, series, format, marks, onRange };
   useEffect(() => {
     const target = /** @type {HTMLElement} */ (element.current);
     const abort = new AbortController();
+    /** @type {Plot | undefined} */
     let created;
-    const resize = new ResizeObserver(() => created.setSize({ width: target.clientWidth, height: HEIGHT }));
+    const resize = new ResizeObserver(() => created?.setSize({ width: target.clientWidth, height: HEIGHT }));
     darkScheme.addEventListener("change", () => setDark(darkScheme.matches), { signal: abort.signal });
-    const create = (uPlot) => {
+    const create = (/** @type {Window["uPlot"]} */ uPlot) => {
       if (abort.signal.aborted) return;
       created = new uPlot(plotOptions(uPlot, target, latest, setCursor), undefined, target);
       resize.observe(target);
@@ -162,17 +191,17 @@ export function TimeChart({ title, timesMs, series, format = compact, marks = []
     };
   }, [series.length, theme.use(), zone.use(), isDark]);
   useEffect(() => {
-    const numbers = (values) => values.map((value) => (value === null ? null : Number(value)));
     if (plot?.series.length !== series.length + 1) return;
-    plot.setData([numbers(timesMs), ...series.map(({ values }) => numbers(values))]);
+    plot.setData([timesMs.map(Number), ...series.map(({ values }) => values)]);
   }, [plot, timesMs, series]);
 
   const last = timesMs.length - 1;
   const index = Math.min(cursor ?? last, last);
   const time = timeParts(timesMs[index]);
   const when = time ? `${time.date} ${time.clock} ${time.zone}` : zoneName();
-  const text = ({ values }) => (values[index] == null ? null : format(values[index]));
-  const keydown = (event) => {
+  const text = (/** @type {ChartProps["series"][number]} */ { values }) =>
+    values[index] == null ? null : format(values[index]);
+  const keydown = (/** @type {KeyboardEvent} */ event) => {
     const next = { ArrowLeft: index - 1, ArrowRight: index + 1, Home: 0, End: last }[event.key];
     if (next === undefined || timesMs[next] === undefined) return;
     event.preventDefault();

@@ -1,8 +1,7 @@
-// @ts-check
 /** Source text with line numbers, and the differences between two texts. */
 
 import { plural } from "../lib/format.js";
-import { html, useMemo } from "../lib/preact.js";
+import { h, html, useMemo } from "../lib/preact.js";
 
 /** @typedef {{text: string, number?: number, change?: "ins" | "del"}} Line A deleted line has no number. */
 
@@ -26,7 +25,7 @@ function compare(oldLines, nextLines) {
   const size = (oldEnd - start + 1) * width;
   // `common[at(i, j)]` is the length of the longest common subsequence of the lines from `i` and `j` on.
   const common = new Uint16Array(size <= COMPARISONS_MAX ? size : 0);
-  const at = (i, j) => (i - start) * width + (j - start);
+  const at = (/** @type {number} */ i, /** @type {number} */ j) => (i - start) * width + (j - start);
   for (let i = oldEnd - 1; common.length && i >= start; i--) {
     for (let j = nextEnd - 1; j >= start; j--) {
       common[at(i, j)] =
@@ -54,7 +53,7 @@ const Lines = ({ lines, label }) =>
   html`<div class="code" role="group" aria-label=${label}>
     ${lines.slice(0, LINES_MAX).map(
       ({ text, number, change }) => html`<div class=${change} data-number=${number}>
-        <${change ?? "span"}>${text}<//></div>`,
+        ${h(change ?? "span", null, text)}</div>`,
     )}
     ${lines.length > LINES_MAX && html`<div><span>${plural(lines.length - LINES_MAX, "more line")}</span></div>`}
   </div>`;

@@ -1,4 +1,3 @@
-// @ts-check
 /** Modal dialogs, on the browser's `dialog` element. */
 
 import { html, useLayoutEffect, useRef } from "../lib/preact.js";
@@ -6,8 +5,6 @@ import { setQuery, useRoute } from "../lib/route.js";
 import { useSession } from "../lib/session.js";
 import { Button } from "./button.js";
 import { Toasts } from "./toast.js";
-
-/** @typedef {import("../lib/preact.js").Children} Children */
 
 /**
  * A dialog that is open while it is rendered. Escape calls `onClose`.
@@ -25,8 +22,8 @@ export function Dialog({ label, kind = "sheet", onClose, children }) {
     // Closing the dialog before its removal returns the focus to the element that opened it.
     return () => dialog?.close();
   }, []);
-  const click = (event) => kind !== "sheet" && event.target === element.current && onClose();
-  const close = (event) => event.target.isConnected && onClose();
+  const click = (/** @type {ClickEvent} */ event) => kind !== "sheet" && event.target === element.current && onClose();
+  const close = (/** @type {{target: Element}} */ event) => event.target.isConnected && onClose();
   return html`<dialog ref=${element} class=${kind} aria-label=${label} onClose=${close} onClick=${click}>
     ${children}${kind === "panel" && html`<${Toasts} />`}</dialog>`;
 }
@@ -37,7 +34,7 @@ export const closeAction = () => setQuery({ dialog: null });
 /**
  * A button for a change. Its children, usually a `ChangeDialog`, are rendered while the URL has `dialog=ID`.
  * Other props go to `Button`. A read-only console denies every action.
- * @param {{id: string, text?: string, denied?: string | null | false, children?: Children} & Record<string, any>} props
+ * @param {{id: string, text?: string} & import("./button.js").ButtonProps} props
  */
 export function Action({ id, text, denied, children, ...rest }) {
   const reason = useSession().read_only_reason ?? denied;

@@ -1,11 +1,8 @@
-// @ts-check
 /** The states of a screen apart from its data: loading, empty, partial and failed. */
 
 import { h, html, useEffect, useErrorBoundary, useState } from "../lib/preact.js";
 import { Button } from "./button.js";
 import { Icon } from "./icon.js";
-
-/** @typedef {import("../lib/preact.js").Children} Children */
 
 /** @param {{tone?: "info" | "good" | "warn" | "bad", title?: string, action?: Children, children?: Children}} props */
 export const Notice = ({ tone = "info", title, action, children }) =>
@@ -17,7 +14,7 @@ export const Notice = ({ tone = "info", title, action, children }) =>
 
 /**
  * Says what a partial result lacks. Renders nothing for a complete one.
- * @param {{omissions?: import("../lib/api.js").Omission[]}} props
+ * @param {{omissions?: Api.Omission[]}} props
  */
 export function Omissions({ omissions = [] }) {
   const messages = [...new Set(omissions.map((omission) => omission.message))];
@@ -32,7 +29,7 @@ export function Omissions({ omissions = [] }) {
 
 /**
  * Takes the place of missing content. The children say why it is missing and what to do.
- * @param {{icon?: import("./icon.js").IconName, title: string, level?: string, children?: Children}} props
+ * @param {{icon?: IconName, title: string, level?: string, children?: Children}} props
  */
 export const Empty = ({ icon = "info", title, level = "2", children }) =>
   html`<div class="empty">
@@ -40,6 +37,7 @@ export const Empty = ({ icon = "info", title, level = "2", children }) =>
     ${h(`h${level}`, null, title)}${children}
   </div>`;
 
+/** @type {Lookup<string, [IconName, string]>} */
 const ERRORS = {
   forbidden: ["lock", "Permission denied"],
   node_forbidden: ["lock", "This node lacks a permission"],
@@ -49,9 +47,9 @@ const ERRORS = {
   unavailable: ["cluster", "The cluster is unavailable"],
 };
 
-/** @param {{error: Error & {code?: string}, onRetry?: () => void, level?: string}} props */
+/** @param {{error: {message: string, code?: string}, onRetry?: () => void, level?: string}} props */
 export function ErrorState({ error, onRetry, level }) {
-  const [icon, title] = ERRORS[error.code] ?? ["bad", "Failed to load this page"];
+  const [icon, title] = ERRORS[error.code ?? ""] ?? ["bad", "Failed to load this page"];
   return html`<div role="alert"><${Empty} icon=${icon} title=${title} level=${level}>
     <p>${error.message}</p>
     ${onRetry && html`<${Button} icon="reload" onClick=${onRetry}>Try again<//>`}
@@ -66,15 +64,15 @@ export const Loading = ({ lines = 6 }) =>
 
 /**
  * Renders the result of `useApi`: the placeholder, the error, or the omissions followed by `children(data)`.
- * @template T
- * @param {{resource: import("../lib/hooks.js").Resource<T>, children: (data: T) => Children}} props
+ * @template {object & {omissions?: Api.Omission[]}} T
+ * @param {{resource: Resource<T>, children: (data: T) => Children}} props
  */
 export function Loaded({ resource: { data, error, reload }, children }) {
   if (data === undefined)
     return error ? html`<${ErrorState} error=${error} onRetry=${reload} />` : html`<${Loading} />`;
   return html`
     ${error && html`<${Notice} tone="bad" title="These figures are out of date.">${error.message}<//>`}
-    <${Omissions} omissions=${/** @type {any} */ (data).omissions} />
+    <${Omissions} omissions=${data.omissions} />
     ${children(data)}`;
 }
 
@@ -82,7 +80,7 @@ const components = new WeakMap();
 
 /**
  * Loads a module and renders its default export. An exception in it affects only this part of the page.
- * @param {{load: import("../registry.js").Loader, props?: object}} props `load` must be the same function each time.
+ * @param {{load: import("../registry.js").Loader, props?: object | null}} props `load` must be the same function each time.
  */
 export function Lazy({ load, props }) {
   const [, setModule] = useState({});

@@ -1,20 +1,19 @@
-// @ts-check
 /** Form fields with a label and a hint. Other props go to the input element, and the browser validates it. */
 
 import { timeParts, zoneName } from "../lib/format.js";
 import { classes, html, useId } from "../lib/preact.js";
 import { zone } from "../lib/store.js";
 
-/** @typedef {import("../lib/preact.js").Children} Children */
-/** @typedef {{label: string, hint?: Children, isCode?: boolean} & Record<string, any>} FieldProps */
+/** @typedef {{label: Children, hint?: Children, isCode?: boolean} & Attributes} FieldProps */
 
 const VERBATIM = { autocomplete: "off", autocapitalize: "off", spellcheck: false };
 
-function Labelled({ tag, label, hint, isCode, children, ...rest }) {
+/** @param {FieldProps & {tag: "input" | "textarea" | "select"}} props */
+function Labelled({ tag: Tag, label, hint, isCode, children, ...rest }) {
   const id = useId();
   return html`<div class="field">
     <label for=${id}>${label}</label>
-    <${tag} id=${id} class=${classes(isCode && "mono")} aria-describedby=${hint ? `${id}-hint` : undefined} ...${rest}>
+    <${Tag} id=${id} class=${classes(isCode && "mono")} aria-describedby=${hint ? `${id}-hint` : undefined} ...${rest}>
       ${children}<//>
     ${hint && html`<p id="${id}-hint" class="hint">${hint}</p>`}
   </div>`;
@@ -35,7 +34,7 @@ export const IntegerField = (props) =>
 
 /**
  * A date and time in the user's chosen zone. `parseTime` converts its value.
- * @param {FieldProps & {defaultMs?: import("../lib/format.js").Numeric}} props
+ * @param {FieldProps & {defaultMs?: Numeric}} props
  */
 export function TimeField({ label, defaultMs, ...rest }) {
   const name = zone.use() === "utc" ? zoneName() : Intl.DateTimeFormat().resolvedOptions().timeZone;
@@ -44,7 +43,7 @@ export function TimeField({ label, defaultMs, ...rest }) {
     defaultValue=${parts ? `${parts.date}T${parts.clock}` : undefined} ...${rest} />`;
 }
 
-/** @param {FieldProps & {options: {value: string, label: string}[], defaultValue?: string}} props */
+/** @param {FieldProps & {options: {value: string, label: string}[], defaultValue?: string | null}} props */
 export const Select = ({ options, defaultValue, ...rest }) =>
   html`<${Labelled} tag="select" ...${rest}>
     ${options.map(
@@ -53,6 +52,6 @@ export const Select = ({ options, defaultValue, ...rest }) =>
     )}
   <//>`;
 
-/** @param {{label: Children} & Record<string, any>} props */
+/** @param {{label: Children} & Attributes} props */
 export const Checkbox = ({ label, ...rest }) =>
   html`<label class="checkbox"><input type="checkbox" ...${rest} /><span>${label}</span></label>`;

@@ -1,4 +1,3 @@
-// @ts-check
 /** Charts of the route `history`. The URL parameter `range` selects the last hour or the last day for all of them. */
 
 import { bytes, compact } from "../lib/format.js";
@@ -13,9 +12,9 @@ import { Section } from "./page.js";
 /**
  * @typedef {object} Chart
  * @property {string} title
- * @property {Record<string, string>} metrics The label of each metric.
- * @property {(value: any) => string} [format]
- * @property {Record<string, string>} [marks] The label of each metric that counts events, such as `group_rebalances`.
+ * @property {Lookup<Api.Metric, string>} metrics The label of each metric.
+ * @property {(value: number) => string} [format]
+ * @property {Lookup<Api.Metric, string>} [marks] The label of each metric that counts events, such as `group_rebalances`.
  */
 
 const REFRESH_MS = 10_000;
@@ -27,22 +26,31 @@ const RANGES = [
 export const perSecond = (/** @type {number} */ rate) => `${compact(rate)}/s`;
 export const bytesPerSecond = (/** @type {number} */ rate) => `${bytes(rate)}/s`;
 
-/** Selects the series of a chart. Latencies and disks have one for each broker or log directory. */
+/**
+ * Selects the series of a chart. Latencies and disks have one for each broker or log directory.
+ * @param {Api.HistoryLine[]} series
+ * @param {Chart["metrics"]} metrics
+ */
 function lines(series, metrics) {
   const own = series.filter(({ metric }) => metric in metrics);
   const hasBrokers = new Set(own.map(({ broker }) => broker)).size > 1;
   const hasLabels = Object.keys(metrics).length > 1;
   return own.map(({ metric, broker, directory, values }) => {
     const parts = [hasLabels && metrics[metric], hasBrokers && `Broker ${broker}`, directory];
-    return { label: parts.filter(Boolean).join(" · ") || metrics[metric], values };
+    return { label: parts.filter(Boolean).join(" · ") || metrics[metric] || metric, values };
   });
 }
 
-function events({ series, times_ms }, marks) {
+function events(
+  /** @type {Pick<Api.History, "series" | "times_ms">} */ { series, times_ms },
+  /** @type {Chart["metrics"]} */ marks,
+) {
   return series
     .filter(({ metric }) => metric in marks)
     .flatMap(({ metric, values }) =>
-      times_ms.filter((_, step) => values[step] > 0).map((timeMs) => ({ timeMs, label: marks[metric] })),
+      times_ms
+        .filter((_, step) => Number(values[step]) > 0)
+        .map((timeMs) => ({ timeMs, label: marks[metric] ?? metric })),
     );
 }
 

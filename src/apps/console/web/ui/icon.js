@@ -1,9 +1,10 @@
-// @ts-check
 /** The icon set. Each icon is one path on a 16 by 16 grid, drawn with a round stroke. */
 
 import { html } from "../lib/preact.js";
 
+/** @type {(x: number, y: number, r: number) => string} */
 const circle = (x, y, r) => `M${x - r} ${y}a${r} ${r} 0 1 0 ${2 * r} 0a${r} ${r} 0 1 0 ${-2 * r} 0`;
+/** @type {(x: number, y: number, w: number, h: number) => string} */
 const box = (x, y, w, h) => `M${x + 1} ${y}h${w - 2}q1 0 1 1v${h - 2}q0 1-1 1h${2 - w}q-1 0-1-1v${2 - h}q0-1 1-1z`;
 const ring = circle(8, 8, 6.25);
 
@@ -60,7 +61,7 @@ const PATHS = {
 
 /**
  * Screen readers ignore icons, so the element around one needs a text or a label.
- * @param {{name: IconName}} props
+ * @param {{name: IconName | undefined}} props
  */
 export const Icon = ({ name }) =>
-  html`<svg class="icon" viewBox="0 0 16 16" aria-hidden="true"><path d=${PATHS[name]} /></svg>`;
+  html`<svg class="icon" viewBox="0 0 16 16" aria-hidden="true"><path d=${name && PATHS[name]} /></svg>`;

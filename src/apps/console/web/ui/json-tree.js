@@ -1,4 +1,3 @@
-// @ts-check
 /** A JSON document as a tree whose fields can be clicked. Values are shown exactly as they are written. */
 
 import { integer, plural } from "../lib/format.js";
@@ -7,12 +6,15 @@ import { html, useMemo, useState } from "../lib/preact.js";
 import { Button, CopyButton } from "./button.js";
 import { Icon } from "./icon.js";
 
-/** @typedef {import("../lib/json.js").JsonNode & {path: (string | number)[]}} JsonField */
+/** @typedef {import("../lib/json.js").JsonNode} JsonNode */
+/** @typedef {{actions: FieldAction[], selected: JsonNode | null, select: (node: JsonNode | null) => void}} Tree */
+/** @typedef {{node: JsonNode, path: JsonField["path"], tree: Tree}} NodeProps */
+/** @typedef {JsonNode & {path: (string | number)[]}} JsonField */
 
 /**
  * @typedef {object} FieldAction
  * @property {string} label
- * @property {import("./icon.js").IconName} icon
+ * @property {IconName} icon
  * @property {(field: JsonField) => void} run
  * @property {(field: JsonField) => boolean} [when]
  */
@@ -23,6 +25,7 @@ const TEXT_STEP = 2000;
 const OPEN_LENGTH_MAX = 2000;
 const OPEN_DEPTH_MAX = 4;
 
+/** @param {{text: string, kind: string}} props */
 function Text({ text, kind }) {
   const [length, setLength] = useState(TEXT_STEP);
   return html`<span class="json-${kind}">${text.slice(0, length)}</span>
@@ -34,11 +37,12 @@ function Text({ text, kind }) {
     }`;
 }
 
-function Entries({ node, path, tree }) {
+/** @param {NodeProps} props */
+function Entries({ node: { entries = [] }, path, tree }) {
   const [count, setCount] = useState(ENTRIES_STEP);
-  const left = node.entries.length - count;
+  const left = entries.length - count;
   return html`<ul>
-    ${node.entries.slice(0, count).map(
+    ${entries.slice(0, count).map(
       ([key, child]) => html`<${Entry} node=${child} path=${[...path, key]}
       tree=${tree} />`,
     )}
@@ -51,9 +55,10 @@ function Entries({ node, path, tree }) {
   </ul>`;
 }
 
+/** @param {NodeProps} props */
 function Entry({ node, path, tree }) {
   const [isOpen, setOpen] = useState(path.length < OPEN_DEPTH_MAX && node.text.length <= OPEN_LENGTH_MAX);
-  const size = node.entries?.length;
+  const size = node.entries?.length ?? 0;
   const name = String(path.at(-1)).slice(0, TEXT_STEP) || '""';
   const field = { ...node, path };
   const isSelected = tree.selected === node;
@@ -97,7 +102,7 @@ function Entry({ node, path, tree }) {
  */
 export function JsonTree({ text, label, actions = [] }) {
   const root = useMemo(() => parseJson(text), [text]);
-  const [selected, select] = useState(null);
+  const [selected, select] = useState(/** @type {JsonNode | null} */ (null));
   return html`<div class="json" role="group" aria-label=${label}>
     ${
       root?.entries?.length

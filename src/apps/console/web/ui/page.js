@@ -1,4 +1,3 @@
-// @ts-check
 /** The structure of a screen: header, tiles, tabs and sections. */
 
 import { useTitle } from "../lib/hooks.js";
@@ -8,7 +7,6 @@ import { useSession } from "../lib/session.js";
 import { Empty, Lazy } from "./feedback.js";
 import { Icon } from "./icon.js";
 
-/** @typedef {import("../lib/preact.js").Children} Children */
 /** @typedef {import("../registry.js").Tab} Tab */
 
 /**
@@ -38,10 +36,13 @@ export function PageHeader({ title, crumbs, status, description, children }) {
   </header>`;
 }
 
-/** A row of `Stat` tiles. */
+/**
+ * A row of `Stat` tiles.
+ * @param {{children: Children}} props
+ */
 export const Stats = ({ children }) => html`<dl class="stats">${children}</dl>`;
 
-/** @param {{label: string, detail?: Children, action?: Children, tone?: "warn" | "bad", children: Children}} props */
+/** @param {{label: Children, detail?: Children, action?: Children, tone?: Tone, children: Children}} props */
 export const Stat = ({ label, detail, action, tone, children }) =>
   html`<div class=${classes("stat", tone)}>
     <dt>${label}</dt>
@@ -89,8 +90,8 @@ export const Section = ({ title, description, actions, children }) =>
   </section>`;
 
 /**
- * Names with their values.
- * @param {{items: [string, Children][]}} props
+ * Pairs of a name and its value.
+ * @param {{items: Children[][]}} props
  */
 export const Facts = ({ items }) =>
   html`<dl class="facts">${items.map(([name, value]) => html`<dt>${name}</dt><dd>${value}</dd>`)}</dl>`;

@@ -1,4 +1,3 @@
-// @ts-check
 /** The quick search (Ctrl-K) over screens and the names in the cluster. */
 
 import { plural } from "../lib/format.js";
@@ -46,7 +45,7 @@ export function Palette({ entries, onClose }) {
   ];
   const isPending = isLoading || q !== text.trim() || (subjects.isLoading && results.length === 0);
   const active = Math.min(position, results.length - 1);
-  const open = (result) => {
+  const open = (/** @type {{link: string}} */ result) => {
     onClose();
     navigate(result.link);
   };
@@ -57,14 +56,14 @@ export function Palette({ entries, onClose }) {
     setSubmitted(false);
     if (results[active]) open(results[active]);
   }, [isSubmitted, isPending]);
-  const keydown = (event) => {
+  const keydown = (/** @type {KeyboardEvent} */ event) => {
     const step = { ArrowDown: 1, ArrowUp: -1 }[event.key];
     if (event.isComposing || !(step || event.key === "Enter")) return;
     event.preventDefault();
     if (!step) setSubmitted(true);
     else if (results.length) setPosition((active + step + results.length) % results.length);
   };
-  const input = (event) => {
+  const input = (/** @type {FieldEvent} */ event) => {
     setText(event.currentTarget.value);
     setPosition(0);
   };

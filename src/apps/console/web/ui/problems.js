@@ -1,4 +1,3 @@
-// @ts-check
 /** A list of problems, each with its cause and a link to the page that explains it. */
 
 import { html } from "../lib/preact.js";
@@ -8,14 +7,14 @@ import { Icon } from "./icon.js";
  * @typedef {object} Problem
  * @property {"bad" | "warn"} tone `bad` means that data does not flow.
  * @property {string} title
- * @property {import("../lib/preact.js").Children} cause
+ * @property {Children} cause
  * @property {string} href
  * @property {string} [area] The kind of page behind the link, such as "Group".
  */
 
 /**
  * Shows the most severe problems first. The children are further rows.
- * @param {{problems: Problem[], children?: import("../lib/preact.js").Children}} props
+ * @param {{problems: Problem[], children?: Children}} props
  */
 export function Problems({ problems, children }) {
   const sorted = ["bad", "warn"].flatMap((tone) => problems.filter((problem) => problem.tone === tone));

@@ -1,4 +1,3 @@
-// @ts-check
 /** The frame around every screen: a sidebar, which becomes a drawer on a phone, and the quick search. */
 
 import { post } from "../lib/api.js";
@@ -14,6 +13,7 @@ import { Palette } from "./palette.js";
 import { toast } from "./toast.js";
 
 const SHORTCUT = /Mac|iPhone|iPad/.test(navigator.userAgent) ? "⌘K" : "Ctrl K";
+/** @type {{value: string, label: string, icon: IconName}[]} */
 const THEMES = [
   { value: "system", label: "Theme of the system", icon: "system" },
   { value: "light", label: "Light theme", icon: "light" },
@@ -49,11 +49,12 @@ function Account() {
   </div>`;
 }
 
+/** @param {{entries: import("../registry.js").Screen[], onSearch: () => void, onClose?: () => void}} props */
 function Sidebar({ entries, onSearch, onClose }) {
   const { node } = useSession();
   const current = useRoute().segments[0] ?? "";
   const sections = [...new Set(entries.map((entry) => entry.section))];
-  const link = ({ path, icon, label }) => {
+  const link = (/** @type {import("../registry.js").Screen} */ { path, icon, label }) => {
     const [first] = path.split("/");
     return html`<a href=${href([first])} aria-current=${first === current ? "page" : undefined} onClick=${onClose}>
       <${Icon} name=${icon} />${label}
@@ -84,6 +85,7 @@ function Sidebar({ entries, onSearch, onClose }) {
   </div>`;
 }
 
+/** @param {{children: Children}} props */
 export function Shell({ children }) {
   const current = useSession();
   const isBroker = current.node.is_broker;
@@ -91,7 +93,7 @@ export function Shell({ children }) {
   const [close, search] = [() => setOverlay(null), () => setOverlay("search")];
   const entries = screens.filter((screen) => isBroker && screen.label && (screen.when?.(current) ?? true));
   useEffect(() => {
-    const keydown = (event) => {
+    const keydown = (/** @type {KeyboardEvent} */ event) => {
       if (!isBroker || !(event.ctrlKey || event.metaKey) || event.key?.toLowerCase() !== "k") return;
       event.preventDefault();
       setOverlay((open) => (open === "search" ? null : "search"));

@@ -1,4 +1,3 @@
-// @ts-check
 /** The data table. Its filter, order and page live in the URL. */
 
 import { integer } from "../lib/format.js";
@@ -8,7 +7,6 @@ import { Button } from "./button.js";
 import { Empty } from "./feedback.js";
 import { Icon } from "./icon.js";
 
-/** @typedef {import("../lib/preact.js").Children} Children */
 /** @typedef {ReturnType<typeof useList>} List */
 
 /**
@@ -38,15 +36,16 @@ const FILTER_DELAY_MS = 200;
 export function useList({ sort, order = "asc", limit = 50, prefix = "" } = {}) {
   const url = useRoute().query;
   const offset = url[`${prefix}offset`] ?? "";
-  const query = {
+  // The route `users` has only the parameters that all lists share.
+  const query = /** @satisfies {Api.Parameters<"users">} */ ({
     filter: url[`${prefix}filter`] || undefined,
     sort: url[`${prefix}sort`] ?? sort,
     order: url[`${prefix}order`] ?? order,
     offset: /^\d{1,9}$/.test(offset) ? Number(offset) : 0,
     limit,
-  };
+  });
   /** Changes URL parameters of the list, and returns to the first page unless `changes` has an offset. */
-  const set = (/** @type {import("../lib/route.js").Query} */ changes) => {
+  const set = (/** @type {Query} */ changes) => {
     const entries = Object.entries({ offset: null, ...changes });
     setQuery(Object.fromEntries(entries.map(([key, value]) => [prefix + key, value || null])));
   };
@@ -65,7 +64,7 @@ export function useList({ sort, order = "asc", limit = 50, prefix = "" } = {}) {
 export function localPage({ query: { filter, sort, order, offset, limit } }, rows, columns, text) {
   const found = rows.filter((row) => !filter || !text || text(row).toLowerCase().includes(filter.toLowerCase()));
   const value = columns.find((column) => column.sort === sort)?.value;
-  const compare = (a, b) => {
+  const compare = (/** @type {Numeric | null} */ a, /** @type {Numeric | null} */ b) => {
     if (a === null || b === null) return Number(a === null) - Number(b === null);
     return (a < b ? -1 : a > b ? 1 : 0) * (order === "desc" ? -1 : 1);
   };
@@ -82,7 +81,7 @@ export function Filter({ list, label }) {
     () => setDraft((draft) => (draft?.trim() === (list.query.filter ?? "") ? draft : null)),
     [list.query.filter],
   );
-  const input = ({ currentTarget: { value } }) => {
+  const input = (/** @type {FieldEvent} */ { currentTarget: { value } }) => {
     setDraft(value);
     clearTimeout(timer.current);
     timer.current = setTimeout(() => list.set({ filter: value.trim() }), FILTER_DELAY_MS);
@@ -94,7 +93,7 @@ export function Filter({ list, label }) {
   </div>`;
 }
 
-const cellClass = (column) =>
+const cellClass = (/** @type {Column<never>} */ column) =>
   classes(
     column.isNumeric && "numeric",
     column.isOptional && "optional",
@@ -104,10 +103,12 @@ const cellClass = (column) =>
     (column.isAction || column.isBesideName) && "beside",
   );
 
-const firstOrder = (column) => column.order ?? (column.isNumeric ? "desc" : "asc");
-const reverse = (order) => (order === "desc" ? "asc" : "desc");
-const direction = (order) => (order === "desc" ? "descending" : "ascending");
+const firstOrder = (/** @type {Column<never> | undefined} */ column) =>
+  column?.order ?? (column?.isNumeric ? "desc" : "asc");
+const reverse = (/** @type {string} */ order) => (order === "desc" ? "asc" : "desc");
+const direction = (/** @type {string} */ order) => (order === "desc" ? "descending" : "ascending");
 
+/** @param {{column: Column<never>, list?: List}} props */
 function Heading({ column, list }) {
   if (!column.sort || !list) {
     return html`<th scope="col" class=${cellClass(column)}><span class=${classes(column.isAction && "sr-only")}>
@@ -123,12 +124,15 @@ function Heading({ column, list }) {
   </th>`;
 }
 
-/** Replaces the column headings when rows are shown as cards. */
+/**
+ * Replaces the column headings when rows are shown as cards.
+ * @param {{columns: Column<never>[], list: List}} props
+ */
 function CardSort({ columns, list }) {
   const sortable = columns.filter((column) => column.sort);
   if (sortable.length < 2) return null;
   const { sort, order } = list.query;
-  const change = ({ currentTarget: { value } }) =>
+  const change = (/** @type {FieldEvent} */ { currentTarget: { value } }) =>
     list.set({ sort: value, order: firstOrder(sortable.find((column) => column.sort === value)) });
   return html`<div class="card-sort">
     <label>Sort by<select value=${sort} onChange=${change}>
@@ -139,11 +143,12 @@ function CardSort({ columns, list }) {
   </div>`;
 }
 
+/** @param {{page: import("../lib/api.js").Page<unknown>, list: List, caption: string}} props */
 function Pager({ page: { items, total, offset }, list, caption }) {
   const { limit } = list.query;
-  const go = (offset) => (event) => {
+  const go = (/** @type {number} */ offset) => (/** @type {ClickEvent} */ event) => {
     list.set({ offset });
-    event.currentTarget.closest(".table").scrollIntoView({ block: "start" });
+    event.currentTarget.closest(".table")?.scrollIntoView({ block: "start" });
   };
   return html`<nav class="pager" aria-label="Pages of ${caption}">
     <span role="status">${integer(offset + 1)}–${integer(offset + items.length)} of ${integer(total)}</span>
@@ -152,10 +157,11 @@ function Pager({ page: { items, total, offset }, list, caption }) {
   </nav>`;
 }
 
+/** @param {{page: {total: number}, list?: List, empty: Children}} props */
 function NoRows({ page, list, empty }) {
   if (page.total > 0) {
     return html`<${Empty} icon="search" title="This page is past the end of the list">
-      <${Button} onClick=${() => list.set({})}>Go to the first page<//>
+      <${Button} onClick=${() => list?.set({})}>Go to the first page<//>
     <//>`;
   }
   if (!list?.query.filter) return empty ?? html`<${Empty} title="No entries" />`;
@@ -166,17 +172,22 @@ function NoRows({ page, list, empty }) {
 }
 
 /**
+ * @template T
+ * @typedef {object} TableProps
+ * @property {string} caption Name of the table for screen readers.
+ * @property {Column<NoInfer<T>>[]} columns
+ * @property {(row: NoInfer<T>) => string | number} rowKey
+ * @property {T[]} [rows]
+ * @property {import("../lib/api.js").Page<T>} [page]
+ * @property {List} [list]
+ * @property {boolean} [isLoading] Dims the rows of the previous query.
+ * @property {Children} [empty] Shown if there are no rows and no filter.
+ */
+
+/**
  * Shows `page` of a `list`, or all `rows` of a short table.
  * @template T
- * @param {object} props
- * @param {string} props.caption Name of the table for screen readers.
- * @param {Column<T>[]} props.columns
- * @param {(row: T) => string | number} props.rowKey
- * @param {T[]} [props.rows]
- * @param {import("../lib/api.js").Page<T>} [props.page]
- * @param {List} [props.list]
- * @param {boolean} [props.isLoading] Dims the rows of the previous query.
- * @param {Children} [props.empty] Shown if there are no rows and no filter.
+ * @param {TableProps<T>} props
  */
 export function Table({ caption, columns, rowKey, rows = [], page, list, isLoading, empty }) {
   page ??= { items: rows, total: rows.length, offset: 0 };

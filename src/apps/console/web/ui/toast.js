@@ -1,4 +1,3 @@
-// @ts-check
 /** Short messages in a corner of the page. A panel has its own copy; other dialogs cover them, and show a `Notice` instead. */
 
 import { html } from "../lib/preact.js";
@@ -6,10 +5,10 @@ import { createStore } from "../lib/store.js";
 import { Icon } from "./icon.js";
 
 const VISIBLE_MS = 6000;
-const toasts = createStore(/** @type {{id: number, text: string, tone: string}[]} */ ([]));
+const toasts = createStore(/** @type {{id: number, text: string, tone: Tone}[]} */ ([]));
 let lastId = 0;
 
-const dismiss = (id) => toasts.set(toasts.get().filter((other) => other.id !== id));
+const dismiss = (/** @type {number} */ id) => toasts.set(toasts.get().filter((other) => other.id !== id));
 
 /**
  * Shows a message. An error stays until the user dismisses it.

@@ -1,17 +1,16 @@
-// @ts-check
 /** Single values. Each component shows null as "unknown". */
 
 import { bytes, compact, duration, explainSetting, integer, plural, timeParts } from "../lib/format.js";
 import { classes, html } from "../lib/preact.js";
 import { zone } from "../lib/store.js";
 
-/** @typedef {import("../lib/format.js").Numeric | null | undefined} Value */
+/** @typedef {Numeric | null | undefined} Value */
 /** @typedef {"good" | "warn" | "bad" | "info"} Tone */
 
-/** @param {{reason?: string}} props */
+/** @param {{reason?: string | null}} props */
 export const Unknown = ({ reason }) => html`<span class="unknown" title=${reason}>unknown</span>`;
 
-/** @type {(format: (value: any) => string, title?: (value: any) => string) => (props: {value: Value}) => any} */
+/** @type {(format: (value: Numeric) => string, title?: (value: Numeric) => string) => (props: {value: Value}) => Children} */
 const formatted =
   (format, title) =>
   ({ value }) =>
@@ -57,14 +56,14 @@ export const Doc = ({ text }) => text.split("`").map((part, index) => (index % 2
 
 /**
  * A label. With a tone, it is a status.
- * @param {{tone?: Tone, title?: string, children: import("../lib/preact.js").Children}} props
+ * @param {{tone?: Tone, title?: string, children: Children}} props
  */
 export const Badge = ({ tone, title, children }) =>
   html`<span class=${classes("badge", tone)} title=${title}>${children}</span>`;
 
 /**
  * A status without a background, for the normal state in a long table.
- * @param {{tone?: Tone, children: import("../lib/preact.js").Children}} props
+ * @param {{tone?: Tone, children: Children}} props
  */
 export const Status = ({ tone, children }) => html`<span class=${classes("status", tone)}>${children}</span>`;
 
@@ -74,10 +73,10 @@ export const Status = ({ tone, children }) => html`<span class=${classes("status
  * @param {number | null} props.ratio From 0 to 1.
  * @param {number} [props.mark] Position of a reference line from 0 to 1, such as the mean or a limit.
  * @param {Tone} [props.tone]
- * @param {import("../lib/preact.js").Children} props.children
+ * @param {Children} props.children
  */
 export function Bar({ ratio, mark, tone, children }) {
-  const length = (part) => `${Math.max(0, Math.min(1, part)) * 100}%`;
+  const length = (/** @type {number} */ part) => `${Math.max(0, Math.min(1, part)) * 100}%`;
   return html`<span class="bar">
     <span>${children}</span>
     <span class=${classes("bar-track", tone, ratio === null && "blank")} aria-hidden="true">

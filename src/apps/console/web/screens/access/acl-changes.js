@@ -1,4 +1,3 @@
-// @ts-check
 /** The dialogs that create and delete ACLs. */
 
 import { useApi } from "../../lib/hooks.js";
@@ -8,20 +7,30 @@ import { Checkbox, Field, Select } from "../../ui/form.js";
 import { Explanation } from "./answer.js";
 import { operationName, typeOptions, userName } from "./parts.js";
 
-/** @typedef {import("./parts.js").Summary} Summary */
+/** @typedef {Api.Change<"create-acls">["grants"][number]} Grant */
 
 const PREFIX_HINT = "A name that ends with * is a prefix.";
 
-/** Returns a grant for a name, or for a prefix if `text` ends with `*`. The node expands `produce` and `consume`. */
+/**
+ * Returns a grant for a name, or for a prefix if `text` ends with `*`. The node expands `produce` and `consume`.
+ * @type {(type: Api.ResourceType, text: string, ...operations: string[]) => Grant}
+ */
 function grant(type, text, ...operations) {
   const isPrefix = text.length > 1 && text.endsWith("*");
+  /** @type {[string, Api.PatternType]} */
   const [name, pattern_type] = isPrefix ? [text.slice(0, -1), "prefixed"] : [text, "literal"];
   return { resource: { resource_type: type, name, pattern_type }, operations };
 }
 
+/** @type {(type: Api.ResourceType, text: string | undefined, operation: string) => Grant[]} */
 const optionalGrant = (type, text, operation) => (text?.trim() ? [grant(type, text.trim(), operation)] : []);
+/**
+ * @param {string} text
+ * @param {string} operation
+ */
 const topicGrants = (text, operation) => text.split(",").flatMap((name) => optionalGrant("topic", name, operation));
 
+/** @param {Attributes} props */
 const Topics = (props) =>
   html`<${Field} label="Topics" name="topics" required placeholder="orders, payments-*"
     hint="Separated by commas. ${PREFIX_HINT}" ...${props} />`;
@@ -35,7 +44,7 @@ const OperationChoice = ({ operations, isChecked }) =>
     )}
   </div>`;
 
-/** @param {{access: Summary, topic?: string, type: string, onType: (type: string) => void}} props */
+/** @param {{access: Api.AccessSummary, topic?: string, type: Api.ResourceType, onType: (type: Api.ResourceType) => void}} props */
 const CustomFields = ({ access, topic, type, onType }) => html`
   <div class="pair">
     <${Select} label="Permission" name="permission"
@@ -44,12 +53,12 @@ const CustomFields = ({ access, topic, type, onType }) => html`
         { value: "deny", label: "Deny" },
       ]} />
     <${Select} label="Resource type" name="type" options=${typeOptions(access)} value=${type}
-      onInput=${(event) => onType(event.currentTarget.value)} />
+      onInput=${(event) => onType(/** @type {Api.ResourceType} */ (event.currentTarget.value))} />
   </div>
   ${type !== "cluster" && html`<${Field} label="Name" name="name" required defaultValue=${topic} hint=${PREFIX_HINT} />`}
-  <${OperationChoice} operations=${[...access.resource_types[type], "all"]} />`;
+  <${OperationChoice} operations=${[...(access.resource_types[type] ?? []), "all"]} />`;
 
-/** @type {Record<string, {label: string, Fields: (props: any) => any, grants: (fields: Record<string, string>, form: FormData) => object[]}>} */
+/** @type {Record<string, {label: string, Fields: typeof CustomFields, grants: (fields: Fields, form: FormData) => Grant[]}>} */
 const PRESETS = {
   consumer: {
     label: "Consumer",
@@ -85,17 +94,21 @@ const PRESETS = {
     label: "Custom",
     Fields: CustomFields,
     grants: ({ type, name = "" }, form) =>
-      form.has("operations") ? [grant(type, name.trim(), ...form.getAll("operations"))] : [],
+      form.has("operations")
+        ? [grant(/** @type {Api.ResourceType} */ (type), name.trim(), ...form.getAll("operations").map(String))]
+        : [],
   },
 };
 
-/** @param {{access: Summary, principal?: string, topic?: string}} props */
+/** @param {{access: Api.AccessSummary, principal?: string, topic?: string}} props */
 export function CreateAcls({ access, principal = "", topic }) {
   const [preset, setPreset] = useState("consumer");
-  const [type, setType] = useState("topic");
-  const change = (fields, form) => {
+  const PresetFields = PRESETS[preset].Fields;
+  const [type, setType] = useState(/** @type {Api.ResourceType} */ ("topic"));
+  const change = (/** @type {Fields} */ fields, /** @type {FormData} */ form) => {
     const grants = PRESETS[preset].grants(fields, form);
-    const { principal, permission = "allow", host } = fields;
+    const { principal, host } = fields;
+    const permission = /** @type {Api.Permission} */ (fields.permission ?? "allow");
     return grants.length ? { principal, permission, host: host.trim() || "*", grants } : null;
   };
   return html`<${ChangeDialog} name="create-acls" title="Create ACLs" change=${change}
@@ -105,7 +118,7 @@ export function CreateAcls({ access, principal = "", topic }) {
       <${Select} label="Preset" value=${preset} onInput=${(event) => setPreset(event.currentTarget.value)}
         options=${Object.entries(PRESETS).map(([value, { label }]) => ({ value, label }))} />
     </div>
-    <${PRESETS[preset].Fields} key=${preset} access=${access} topic=${topic} type=${type} onType=${setType} />
+    <${PresetFields} key=${preset} access=${access} topic=${topic} type=${type} onType=${setType} />
     <details>
       <summary>Restrict to an address</summary>
       <${Field} label="Address or range" name="host" placeholder="10.1.0.0/16" />
@@ -119,18 +132,20 @@ export function CreateAcls({ access, principal = "", topic }) {
  */
 export function Allow({ question }) {
   const { principal, operation, resource_type: type, resource: name = "", host } = question;
-  const [scope, setScope] = useState(operation);
+  const [scope, setScope] = useState(/** @type {string} */ (operation));
   const { data: answer } = useApi("acls/check", { ...question, host: host || null });
   // A client stops at its first denial, which is usually Describe. A role also covers its next requests.
   const roles = [
     { value: "produce", label: "Everything that a producer needs", fits: ["describe", "write", "create"] },
     { value: "consume", label: "Everything that a consumer needs", fits: ["describe", "read"] },
   ];
+  /** @type {Record<string, Api.ResourceType[]>} */
   const types = { produce: ["topic", "transactional_id"], consume: ["topic", "group"] };
   const scopes = [
     { value: operation, label: `Only ${operationName(operation)}` },
     ...roles.filter(({ value, fits }) => fits.includes(operation) && types[value].includes(type)),
   ];
+  /** @type {(fields: Fields) => Api.Change<"create-acls">} */
   const change = ({ group, topics = "", from }) => ({
     principal,
     permission: "allow",
@@ -159,11 +174,11 @@ export function Allow({ question }) {
   <//>`;
 }
 
-/** @param {{rule: import("./parts.js").Rule}} props */
+/** @param {{rule: Api.AclRule}} props */
 export function DeleteAcls({ rule }) {
   const hasChoice = rule.operations.length > 1;
-  const change = (_, form) => {
-    const operations = hasChoice ? form.getAll("operations") : rule.operations;
+  const change = (/** @type {Fields} */ _, /** @type {FormData} */ form) => {
+    const operations = hasChoice ? /** @type {Api.Operation[]} */ (form.getAll("operations")) : rule.operations;
     return operations.length ? { ...rule, operations } : null;
   };
   return html`<${ChangeDialog} name="delete-acls" title="Delete ACLs" change=${change}

@@ -1,4 +1,3 @@
-// @ts-check
 /** The list of ACLs, for all or one principal or resource. */
 
 import { useApi } from "../../lib/hooks.js";
@@ -11,24 +10,21 @@ import { Filter, Table, useList } from "../../ui/table.js";
 import { Allow, CreateAcls, DeleteAcls } from "./acl-changes.js";
 import { denied, NoAuthorizer, Operations, Principal, Resource, resourceText, userName, words } from "./parts.js";
 
-/** @typedef {import("./parts.js").Rule} Rule */
-/** @typedef {import("./parts.js").Summary} Summary */
-
-const ruleKey = (/** @type {Rule} */ { principal, permission, resource, host }) =>
+const ruleKey = (/** @type {Api.AclRule} */ { principal, permission, resource, host }) =>
   JSON.stringify([principal, permission, resource.resource_type, resource.pattern_type, resource.name, host]);
 
 /**
  * Other props go to `Table`.
- * @param {{access: Summary} & Record<string, any>} props
+ * @param {{access: Api.AccessSummary} & Partial<import("../../ui/table.js").TableProps<Api.AclRule>>} props
  */
 export function RuleTable({ access, ...rest }) {
-  const remove = (/** @type {Rule} */ rule) => {
+  const remove = (/** @type {Api.AclRule} */ rule) => {
     const { resource_type, name } = rule.resource;
     return html`<${Action} id="delete:${ruleKey(rule)}" kind="quiet" icon="trash" denied=${denied(access, "alter")}
       label="Delete ACLs of ${userName(rule.principal)} for ${resourceText(resource_type, name)}">
       <${DeleteAcls} rule=${rule} /><//>`;
   };
-  /** @type {import("../../ui/table.js").Column<Rule>[]} */
+  /** @type {Column<Api.AclRule>[]} */
   const columns = [
     { label: "User", sort: "principal", cell: ({ principal }) => html`<${Principal} principal=${principal} />` },
     {
@@ -44,7 +40,7 @@ export function RuleTable({ access, ...rest }) {
   return html`<${Table} caption="ACLs" columns=${columns} rowKey=${ruleKey} ...${rest} />`;
 }
 
-/** @param {{access: Summary, isSelection?: boolean}} props */
+/** @param {{access: Api.AccessSummary, isSelection?: boolean}} props */
 export const NoAcls = ({ access, isSelection }) =>
   html`<${Empty} icon="access" title=${isSelection ? "No ACL applies" : "No ACLs yet"}>
     <p>${
@@ -55,11 +51,12 @@ export const NoAcls = ({ access, isSelection }) =>
     ${!isSelection && html`<${Command} text="ottla acl allow alice consume topic:orders group:billing" />`}
   <//>`;
 
+/** @param {Record<"principal" | "resource_type" | "resource", string | null>} props */
 function Selection({ principal, resource_type: type, resource }) {
   const clear = () => setQuery({ principal: null, resource_type: null, resource: null, operation: null, host: null });
   const subjects = [
     principal && `user ${userName(principal)}`,
-    type && (resource || type === "cluster" ? resourceText(type, resource) : `${words(type)}s`),
+    type && (resource || type === "cluster" ? resourceText(type, resource ?? "") : `${words(type)}s`),
   ];
   return html`<${Notice} action=${html`<${Button} kind="quiet" icon="close" label="Show all ACLs" onClick=${clear} />`}>
     ACLs that apply to <strong>${subjects.filter(Boolean).join(" and ")}</strong>.${" "}
@@ -67,7 +64,7 @@ function Selection({ principal, resource_type: type, resource }) {
   <//>`;
 }
 
-/** @param {{access: Summary}} props */
+/** @param {{access: Api.AccessSummary}} props */
 export default function Acls({ access }) {
   const list = useList({ sort: "principal" });
   const { dialog, principal, operation, resource_type, resource, host } = useRoute().query;
@@ -79,7 +76,13 @@ export default function Acls({ access }) {
   const isSelection = Boolean(principal || resource_type);
   const acls = useApi(access.has_authorizer ? "acls" : null, { ...list.query, ...selection }, { everyMs: 10_000 });
   if (!access.has_authorizer) return html`<${NoAuthorizer} />`;
-  const question = { principal, operation, resource_type, resource, host };
+  const question = /** @type {import("./parts.js").Question} */ ({
+    principal,
+    operation,
+    resource_type,
+    resource,
+    host,
+  });
   return html`
     <div class="toolbar spread">
       <${Filter} list=${list} label="Filter ACLs" />

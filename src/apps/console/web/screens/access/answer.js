@@ -1,12 +1,8 @@
-// @ts-check
 /** The authorizer's decision in words, with the ACLs that cause it. */
 
 import { html } from "../../lib/preact.js";
 import { Notice } from "../../ui/feedback.js";
 import { operationName, Principal, Resource, resourceText, userName } from "./parts.js";
-
-/** @typedef {import("./parts.js").Rule} Rule */
-/** @typedef {{decision: string, is_allowed: boolean, acls: Rule[], other_hosts: Rule[], command: string}} Answer */
 
 const RULES_MAX = 5;
 
@@ -18,7 +14,7 @@ const REASONS = {
   not_allowed: "No ACL allows it.",
 };
 
-/** @param {{rules: Rule[]}} props */
+/** @param {{rules: Api.AclRule[]}} props */
 const Rules = ({ rules }) =>
   rules.length > 0 &&
   html`<ul>
@@ -31,7 +27,7 @@ const Rules = ({ rules }) =>
     ${rules.length > RULES_MAX && html`<li>and ${rules.length - RULES_MAX} more</li>`}
   </ul>`;
 
-/** @param {{question: import("./parts.js").Question, answer: Answer}} props */
+/** @param {{question: import("./parts.js").Question, answer: Api.AccessCheck}} props */
 export function Explanation({ question: { principal, operation, resource_type, resource, host }, answer }) {
   const { decision, is_allowed, acls, other_hosts } = answer;
   const what = `${operationName(operation)} on ${resourceText(resource_type, resource)}${host ? ` from ${host}` : ""}`;

@@ -1,4 +1,3 @@
-// @ts-check
 /** "May alice read orders?": the authorizer's decision for a question in the URL. */
 
 import { useApi, useDebounced } from "../../lib/hooks.js";
@@ -14,11 +13,12 @@ import { denied, NoAuthorizer, operationName, typeOptions } from "./parts.js";
 
 const INPUT_DELAY_MS = 200;
 
-/** @param {{access: import("./parts.js").Summary, topic?: string}} props With a topic, the resource is fixed. */
+/** @param {{access: Api.AccessSummary, topic?: string}} props With a topic, the resource is fixed. */
 export function CheckForm({ access, topic }) {
   const { query } = useRoute();
   const type = !topic && Object.hasOwn(access.resource_types, query.resource_type) ? query.resource_type : "topic";
-  const operations = access.resource_types[type];
+  /** @type {string[]} */
+  const operations = access.resource_types[/** @type {Api.ResourceType} */ (type)] ?? [];
   const input = {
     principal: query.principal?.trim() ?? "",
     operation: operations.includes(query.operation) ? query.operation : operations[0],
@@ -26,14 +26,15 @@ export function CheckForm({ access, topic }) {
     resource: topic ?? (type === "cluster" ? "kafka-cluster" : (query.resource ?? "")),
     host: query.host?.trim() || undefined,
   };
+  /** @type {import("./parts.js").Question} */
   const question = JSON.parse(useDebounced(JSON.stringify(input), INPUT_DELAY_MS));
   const isComplete = question.principal && question.resource;
   const { data, error, isLoading } = useApi(isComplete ? "acls/check" : null, question);
   // An answer must never appear beside the words of another question.
-  const answer = isComplete && !isLoading && data;
-  const bind = (name, value = query[name] ?? "") => ({
+  const answer = isComplete && !isLoading ? data : undefined;
+  const bind = (/** @type {string} */ name, value = query[name] ?? "") => ({
     value,
-    onInput: (event) => setQuery({ [name]: event.currentTarget.value || null }),
+    onInput: (/** @type {FieldEvent} */ event) => setQuery({ [name]: event.currentTarget.value || null }),
   });
   return html`<div class="card stack">
     <div class="fields inline">
@@ -56,7 +57,7 @@ export function CheckForm({ access, topic }) {
   </div>`;
 }
 
-/** @param {{access: import("./parts.js").Summary}} props */
+/** @param {{access: Api.AccessSummary}} props */
 export default function Check({ access }) {
   return access.has_authorizer ? html`<${CheckForm} access=${access} />` : html`<${NoAuthorizer} />`;
 }

@@ -1,4 +1,3 @@
-// @ts-check
 /** The operations that the authorizer has denied recently, and whether they are allowed by now. */
 
 import { useApi } from "../../lib/hooks.js";
@@ -9,9 +8,7 @@ import { Filter, useList } from "../../ui/table.js";
 import { RefusalTable } from "../clients/refusals.js";
 import { NoAuthorizer } from "./parts.js";
 
-/** @typedef {import("./parts.js").Summary} Summary */
-
-/** @param {{list: import("../../ui/table.js").List, topic?: string}} props */
+/** @param {{list: List, topic?: string}} props */
 export function DenialTable({ list, topic }) {
   const denials = useApi("refusals", { ...list.query, topic, only_denials: "true" }, { everyMs: 5000 });
   const empty = html`<${Empty} icon="good" title="No denials" level=${topic ? "3" : "2"}>
@@ -21,7 +18,7 @@ export function DenialTable({ list, topic }) {
   <//>`;
 }
 
-/** @param {{access: Summary}} props */
+/** @param {{access: Api.AccessSummary}} props */
 export default function Denials({ access }) {
   const list = useList({ sort: "last", order: "desc" });
   if (!access.has_authorizer) return html`<${NoAuthorizer} />`;

@@ -1,5 +1,4 @@
-// @ts-check
-/** Types, names and small components that the screens for access share. */
+/** Names and small components that the screens for access share. */
 
 import { html } from "../../lib/preact.js";
 import { href } from "../../lib/route.js";
@@ -7,17 +6,7 @@ import { Command } from "../../ui/button.js";
 import { Empty } from "../../ui/feedback.js";
 import { Badge } from "../../ui/value.js";
 
-/**
- * @typedef {object} Summary
- * @property {boolean} has_authorizer
- * @property {boolean | null} allows_without_acls
- * @property {string[]} operations The user's permissions on the cluster.
- * @property {Record<string, string[]>} resource_types The operations of each type.
- */
-
-/** @typedef {{resource_type: string, name: string, pattern_type: string}} Pattern */
-/** @typedef {{principal: string, permission: string, resource: Pattern, host: string, operations: string[]}} Rule */
-/** @typedef {{principal: string, operation: string, resource_type: string, resource: string, host?: string}} Question */
+/** @typedef {{principal: string, operation: Api.Operation, resource_type: Api.ResourceType, resource: string, host?: string}} Question */
 
 /** "alter_configs" becomes "AlterConfigs", as in Kafka's documentation. */
 export const operationName = (/** @type {string} */ name) =>
@@ -33,11 +22,11 @@ export const userName = (/** @type {string} */ principal) => principal.replace(/
 /** @type {(type: string, name: string) => string} */
 export const resourceText = (type, name) => (type === "cluster" ? "the cluster" : `${words(type)} ${name}`);
 
-/** @type {(access: Summary, operation: string) => string | null} */
+/** @type {(access: Api.AccessSummary, operation: Api.Operation) => string | null} */
 export const denied = ({ operations }, operation) =>
   operations.includes(operation) ? null : `You lack the permission ${operationName(operation)} on the cluster.`;
 
-/** @type {(access: Summary) => {value: string, label: string}[]} */
+/** @type {(access: Api.AccessSummary) => {value: string, label: string}[]} */
 export const typeOptions = (access) =>
   Object.keys(access.resource_types).map((value) => ({ value, label: capitalized(words(value)) }));
 
@@ -46,17 +35,19 @@ export const Principal = ({ principal }) =>
   html`<a href=${href(["access", "acls"], { principal })}>
     ${principal === "User:*" ? "All users" : userName(principal)}</a>`;
 
-/** @param {{pattern: Pattern}} props */
+/** @param {{pattern: Api.ResourcePattern}} props */
 export function Resource({ pattern: { resource_type: type, name, pattern_type } }) {
   if (type === "cluster") return "Cluster";
   const isPrefix = pattern_type === "prefixed";
   if (name === "*" && !isPrefix) return `All ${words(type)}s`;
-  const screen = { topic: ["topics", name, "access"], group: ["groups", name] }[type];
+  /** @type {Lookup<Api.ResourceType, string[]>} */
+  const screens = { topic: ["topics", name, "access"], group: ["groups", name] };
+  const screen = screens[type];
   return html`<span class="soft">${capitalized(words(type))}${isPrefix && " prefix"}</span>${" "}
     ${screen && !isPrefix ? html`<a href=${href(screen)}>${name}</a>` : name}`;
 }
 
-/** @param {{rule: Rule}} props */
+/** @param {{rule: Api.AclRule}} props */
 export const Operations = ({ rule: { permission, operations } }) =>
   html`<span class="chips">
     ${operations.map((operation) =>

@@ -1,4 +1,3 @@
-// @ts-check
 /** Quotas of users, clients and IP addresses, and the dialog that sets them. */
 
 import { bytes, parseSetting } from "../../lib/format.js";
@@ -14,10 +13,10 @@ import { Filter, Table, useList } from "../../ui/table.js";
 import { capitalized, denied, userName } from "./parts.js";
 
 /** @typedef {Record<string, string | null>} Entity Names by `user`, `client_id` and `ip`. Null is the default. */
-/** @typedef {{entity: Entity, limits: Record<string, number>}} Quota */
 
 const INPUT_DELAY_MS = 200;
 
+/** @type {Record<string, {label: string, one: string, many: string}>} */
 const KINDS = {
   user: { label: "User", one: "user", many: "users" },
   client_id: { label: "Client id", one: "client", many: "clients" },
@@ -31,9 +30,10 @@ const SCOPES = [
   { value: "ip", label: "An IP address" },
 ];
 
-const byteRate = (value) => `${bytes(value)}/s`;
-const perSecond = (value) => `${value}/s`;
+const byteRate = (/** @type {number} */ value) => `${bytes(value)}/s`;
+const perSecond = (/** @type {number} */ value) => `${value}/s`;
 
+/** @type {Record<string, {label: string, hint: string, format: (value: number) => string}>} */
 const LIMITS = {
   producer_byte_rate: { label: "Produce", hint: "Bytes per second, such as 10MB.", format: byteRate },
   consumer_byte_rate: { label: "Fetch", hint: "Bytes per second, such as 10MB.", format: byteRate },
@@ -47,6 +47,10 @@ const entityText = (/** @type {Entity} */ entity) =>
     .map(([kind, name]) => (name === null ? `all other ${KINDS[kind].many}` : `${KINDS[kind].one} ${name}`))
     .join(", ");
 
+/**
+ * @param {string} name
+ * @param {string} text
+ */
 function parseLimit(name, text) {
   if (!text.trim()) return null;
   const value = Number(name.endsWith("_byte_rate") ? parseSetting(".bytes", text) : text);
@@ -67,14 +71,18 @@ function SetQuota({ initial, isFixed }) {
   const current = data?.items[0]?.limits ?? {};
   const offered = Object.keys(LIMITS).filter((name) => (name === "connection_creation_rate") === (scope === "ip"));
   const change = () => {
-    const parse = (name) => parseLimit(name, edits[name]);
+    const parse = (/** @type {string} */ name) => parseLimit(name, edits[name]);
     const changed = offered.filter((name) => name in edits && parse(name) !== (current[name] ?? null));
     return changed.length ? { entity, limits: Object.fromEntries(changed.map((name) => [name, parse(name)])) } : null;
   };
-  const nameField = (kind) => html`<${Field} key=${kind} label=${KINDS[kind].label} value=${names[kind] ?? ""}
+  const nameField = (
+    /** @type {string} */ kind,
+  ) => html`<${Field} key=${kind} label=${KINDS[kind].label} value=${names[kind] ?? ""}
     placeholder="All other ${KINDS[kind].many}"
     onInput=${(event) => setNames({ ...names, [kind]: event.currentTarget.value })} />`;
-  const limitField = (name) => html`<${Field} key=${name} label=${LIMITS[name].label} hint=${LIMITS[name].hint}
+  const limitField = (
+    /** @type {string} */ name,
+  ) => html`<${Field} key=${name} label=${LIMITS[name].label} hint=${LIMITS[name].hint}
     placeholder="Not set" value=${edits[name] ?? current[name] ?? ""}
     onInput=${(event) => setEdits({ ...edits, [name]: event.currentTarget.value })} />`;
   return html`<${ChangeDialog} name="edit-quota" title=${isFixed ? `Quota of ${entityText(entity)}` : "Set a quota"}
@@ -90,7 +98,7 @@ function SetQuota({ initial, isFixed }) {
   <//>`;
 }
 
-/** @param {Quota} quota */
+/** @param {Api.Quota} quota */
 function name({ entity }) {
   const { user, client_id } = entity;
   const text = capitalized(entityText(entity));
@@ -98,7 +106,7 @@ function name({ entity }) {
   return html`<a href=${href(["clients"], { principal: user && `User:${user}`, client_id })}>${text}</a>`;
 }
 
-/** @type {(quota: Quota, reason: string | null) => any} */
+/** @type {(quota: Api.Quota, reason: string | null) => Children} */
 function actions({ entity, limits }, reason) {
   const [key, text] = [JSON.stringify(entity), entityText(entity)];
   const removal = () => ({ entity, limits: Object.fromEntries(Object.keys(limits).map((name) => [name, null])) });
@@ -110,7 +118,7 @@ function actions({ entity, limits }, reason) {
     <//>`;
 }
 
-/** @type {(quotas: Quota[], reason: string | null) => import("../../ui/table.js").Column<Quota>[]} */
+/** @type {(quotas: Api.Quota[], reason: string | null) => Column<Api.Quota>[]} */
 const columns = (quotas, reason) => [
   { label: "Applies to", sort: "entity", cell: name },
   ...Object.entries(LIMITS)
@@ -118,7 +126,8 @@ const columns = (quotas, reason) => [
     .map(([key, { label, format }]) => ({
       label,
       isNumeric: true,
-      cell: ({ limits }) => (key in limits ? format(limits[key]) : html`<span class="soft">not set</span>`),
+      cell: (/** @type {Api.Quota} */ { limits }) =>
+        key in limits ? format(limits[key]) : html`<span class="soft">not set</span>`,
     })),
   { label: "Actions", isAction: true, cell: (quota) => actions(quota, reason) },
 ];
@@ -129,7 +138,7 @@ const NoQuotas = () =>
     <${Command} text="ottla quota set --user alice producer_byte_rate=10MB" />
   <//>`;
 
-/** @param {{access: import("./parts.js").Summary}} props */
+/** @param {{access: Api.AccessSummary}} props */
 export default function Quotas({ access }) {
   const list = useList({ sort: "entity" });
   const { user, client_id } = useRoute().query;

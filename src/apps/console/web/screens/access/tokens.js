@@ -1,4 +1,3 @@
-// @ts-check
 /** The delegation tokens that the user may see. The API never returns their secrets. */
 
 import { useApi } from "../../lib/hooks.js";
@@ -10,12 +9,7 @@ import { Filter, Table, useList } from "../../ui/table.js";
 import { Time } from "../../ui/value.js";
 import { Principal, userName } from "./parts.js";
 
-/**
- * @typedef {{id: string, owner: string, requester: string, renewers: string[], issued_ms: string, expires_ms: string,
- *   max_ms: string, may_expire: boolean}} Token
- */
-
-/** @type {import("../../ui/table.js").Column<Token>[]} */
+/** @type {Column<Api.TokenRow>[]} */
 const COLUMNS = [
   { label: "Token", cell: ({ id }) => html`<code>${id}</code>` },
   {
@@ -40,6 +34,7 @@ const COLUMNS = [
   },
 ];
 
+/** @param {{title: string, children: Children}} props */
 const NoTokens = ({ title, children }) =>
   html`<${Empty} icon="lock" title=${title}>
     <p>A delegation token lets a process log in as its owner for a limited time, without the owner's password.</p>

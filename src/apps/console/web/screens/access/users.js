@@ -1,4 +1,3 @@
-// @ts-check
 /** The principals that have a SCRAM password or ACLs, and the dialogs that change passwords. */
 
 import { integer } from "../../lib/format.js";
@@ -13,11 +12,9 @@ import { Field } from "../../ui/form.js";
 import { Filter, Table, useList } from "../../ui/table.js";
 import { denied, Principal, userName } from "./parts.js";
 
-/** @typedef {{principal: string, mechanisms: string[], acls: number}} User */
-
 /** @param {{user?: string}} props Without a user, the dialog creates one. */
 function SetPassword({ user }) {
-  const change = ({ name, password, repeated }) => {
+  const change = (/** @type {Fields} */ { name, password, repeated }) => {
     if (password !== repeated) throw new Error("The two passwords differ.");
     return { user: user ?? name.trim(), password };
   };
@@ -33,14 +30,14 @@ function SetPassword({ user }) {
   <//>`;
 }
 
-/** @param {User} user */
+/** @param {Api.UserRow} user */
 function quotaLink({ principal }) {
   if (!principal.startsWith("User:") || principal === "User:*") return null;
   const user = userName(principal);
   return html`<a href=${href(["access", "quotas"], { dialog: "set", user })} aria-label="Edit the quota of ${user}">Edit</a>`;
 }
 
-/** @type {(reason: string | null) => import("../../ui/table.js").Column<User>[]} */
+/** @type {(reason: string | null) => Column<Api.UserRow>[]} */
 const columns = (reason) => [
   { label: "User", sort: "principal", cell: ({ principal }) => html`<${Principal} principal=${principal} />` },
   {
@@ -78,7 +75,7 @@ const NoUsers = () =>
     <${Command} text="ottla user create alice" />
   <//>`;
 
-/** @param {{access: import("./parts.js").Summary}} props */
+/** @param {{access: Api.AccessSummary}} props */
 export default function Users({ access }) {
   const list = useList({ sort: "principal" });
   const users = useApi("users", list.query, { everyMs: 10_000 });

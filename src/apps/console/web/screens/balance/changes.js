@@ -1,4 +1,3 @@
-// @ts-check
 /** The dialogs of the balancer: its requests and controls, and the maintenance of a broker. */
 
 import { parseSetting, plural } from "../../lib/format.js";
@@ -7,7 +6,10 @@ import { href, navigate } from "../../lib/route.js";
 import { ChangeDialog } from "../../ui/change.js";
 import { Checkbox, Field, Select } from "../../ui/form.js";
 
-/** Name and effect of each kind of automation. */
+/**
+ * Name and effect of each kind of automation.
+ * @type {Record<string, [string, string]>}
+ */
 export const KINDS = {
   "new-brokers": ["New brokers", "Fill a broker some minutes after it has joined."],
   "dead-brokers": ["Dead brokers", "Replace the replicas of a broker or disk that stays offline."],
@@ -25,14 +27,19 @@ const SCOPES = [
 
 const showProgress = () => navigate(href(["balance"]));
 
-/** Converts text with a unit to its number. `suffix` is `.ms` or `.bytes`. */
+/**
+ * Converts text with a unit to its number. `suffix` is `.ms` or `.bytes`.
+ * @param {string} suffix
+ * @param {string} text
+ * @param {string} problem
+ */
 function amount(suffix, text, problem) {
   const value = parseSetting(suffix, text);
   if (!/^\d{1,18}$/.test(value)) throw new Error(problem);
   return value;
 }
 
-const rateOf = ({ rate = "" }) =>
+const rateOf = (/** @type {Fields} */ { rate = "" }) =>
   rate.trim() ? amount(".bytes", rate.replace(/\/s\s*$/, ""), "Enter a rate such as 100MB.") : null;
 
 const RateField = () =>
@@ -41,8 +48,10 @@ const RateField = () =>
 
 export function Rebalance() {
   const [scope, setScope] = useState("all");
-  const change = (fields) => ({
-    scope: fields.brokers ? { fill: [...new Set(fields.brokers.match(/\d+/g).map(Number))] } : fields.scope,
+  const change = (/** @type {Fields} */ fields) => ({
+    scope: fields.brokers
+      ? { fill: [...new Set(fields.brokers.match(/\d+/g)?.map(Number))] }
+      : /** @type {"all" | "leaders"} */ (fields.scope),
     rate_bytes_per_s: rateOf(fields),
   });
   return html`<${ChangeDialog} name="rebalance" title="Rebalance" submit="Start" done="Requested the rebalance."
@@ -70,7 +79,7 @@ export const Stop = () =>
 /** @param {{enabled: string[]}} props */
 export const Automate = ({ enabled }) =>
   html`<${ChangeDialog} name="automate-balancer" title="Automation" submit="Apply" done="Changed the automation."
-    change=${(_, form) => ({ kinds: form.getAll("kind") })}>
+    change=${(_, form) => ({ kinds: form.getAll("kind").map(String) })}>
     <div class="choices" role="group" aria-label="Work that starts without a request">
       ${Object.entries(KINDS).map(
         ([kind, [name, effect]]) => html`<${Checkbox} name="kind" value=${kind} defaultChecked=${enabled.includes(kind)}
@@ -81,7 +90,7 @@ export const Automate = ({ enabled }) =>
 
 /** @param {{broker: number, path?: string}} props */
 export function Decommission({ broker, path }) {
-  const change = (fields) => ({
+  const change = (/** @type {Fields} */ fields) => ({
     broker,
     log_dir: path ?? null,
     relaxes_racks: "relax" in fields,
@@ -102,7 +111,7 @@ export const CancelDecommission = ({ broker, path }) =>
 /** @param {{broker: number}} props */
 export function BeginMaintenance({ broker }) {
   const problem = "Enter a duration such as 30min or 8h.";
-  const change = (fields) => {
+  const change = (/** @type {Fields} */ fields) => {
     if (/^[\d\s]*$/.test(fields.duration)) throw new Error(problem);
     return { broker, duration_ms: amount(".ms", fields.duration, problem), allows_unavailable: "allow" in fields };
   };
@@ -119,9 +128,9 @@ export const EndMaintenance = ({ broker }) =>
   html`<${ChangeDialog} name="end-maintenance" title="End maintenance" change=${() => ({ broker })}
     done="Ended the maintenance of broker ${broker}." />`;
 
-/** @param {{topic: import("../topic/summary.js").TopicSummary}} props */
+/** @param {{topic: Api.TopicSummary}} props */
 export function SetReplicationFactor({ topic: { name, replication_factor: current } }) {
-  const change = (fields) => ({
+  const change = (/** @type {Fields} */ fields) => ({
     topic: name,
     replication_factor: Number(fields.factor),
     rate_bytes_per_s: rateOf(fields),

@@ -1,4 +1,3 @@
-// @ts-check
 /** The load of each broker before and after the plan, and the running and planned moves. */
 
 import { bytes, integer, percent, ratio } from "../../lib/format.js";
@@ -9,7 +8,8 @@ import { Filter, localPage, Table, useList } from "../../ui/table.js";
 import { Badge, Bar, Bytes, Status } from "../../ui/value.js";
 import { brokerHref, brokerLinks } from "../cluster/findings.js";
 
-/** @typedef {import("../../ui/table.js").Column<any>} Column */
+/** @typedef {Column<Api.BrokerBalance>} BrokerColumn */
+/** @typedef {Pick<Api.Move, "topic" | "partition" | "from" | "to"> & Partial<Api.Move>} AnyMove Running or planned. */
 
 const BROKERS_PER_PAGE = 15;
 const MOVES_PER_PAGE = 10;
@@ -34,16 +34,26 @@ const CAUSES = {
   leaders: "Leaders",
 };
 
-const perSecond = (value) => `${bytes(value)}/s`;
-const signed = (value) => `${value >= 0.5 ? "+" : value <= -0.5 ? "−" : ""}${integer(Math.round(Math.abs(value)))}%`;
+const perSecond = (/** @type {number} */ value) => `${bytes(value)}/s`;
+const signed = (/** @type {number} */ value) =>
+  `${value >= 0.5 ? "+" : value <= -0.5 ? "−" : ""}${integer(Math.round(Math.abs(value)))}%`;
 
-/** Shows a figure of a broker, and its value after the plan if that differs. */
+/**
+ * Shows a figure of a broker, and its value after the plan if that differs.
+ * @type {(broker: Api.BrokerBalance, field: keyof Api.Load, format: (value: number) => string) => Children}
+ */
 function change({ before, after }, field, format) {
   const [old, next] = [format(before[field]), format(after[field])];
   return old === next ? old : html`<span class="soft">${old} →</span> ${next}`;
 }
 
-/** @returns {Column} */
+/**
+ * @param {string} label
+ * @param {keyof Api.Load} field
+ * @param {(value: number) => string} format
+ * @param {Partial<BrokerColumn>} [options]
+ * @returns {BrokerColumn}
+ */
 const figure = (label, field, format, options) => ({
   label,
   sort: field,
@@ -53,7 +63,11 @@ const figure = (label, field, format, options) => ({
   ...options,
 });
 
-/** The line in the middle of the bar is the share of the broker. */
+/**
+ * The line in the middle of the bar is the share of the broker.
+ * @param {Api.BrokerBalance} broker
+ * @param {number} tolerance
+ */
 function deviation(broker, tolerance) {
   if (broker.state !== "active") return NONE;
   const value = broker.before.deviation_percent;
@@ -61,8 +75,9 @@ function deviation(broker, tolerance) {
     <span class="deviation">${change(broker, "deviation_percent", signed)}</span><//>`;
 }
 
-/** @returns {Column[]} */
-function brokerColumns({ brokers, throttles, tolerance_percent: tolerance }) {
+/** @returns {BrokerColumn[]} */
+function brokerColumns(/** @type {Api.Balance} */ { brokers, throttles, tolerance_percent: tolerance }) {
+  /** @type {BrokerColumn} */
   const rack = {
     label: "Rack",
     sort: "rack",
@@ -71,6 +86,7 @@ function brokerColumns({ brokers, throttles, tolerance_percent: tolerance }) {
     cell: (row) => row.rack ?? NONE,
   };
   const isThrottled = Object.keys(throttles).length > 0;
+  /** @type {BrokerColumn} */
   const throttle = {
     label: "Throttle",
     isOptional: true,
@@ -99,6 +115,7 @@ function brokerColumns({ brokers, throttles, tolerance_percent: tolerance }) {
   ];
 }
 
+/** @param {{balance: Api.Balance}} props */
 export function Brokers({ balance }) {
   const { brokers, remaining_moves: moves } = balance;
   const isLong = brokers.length > BROKERS_PER_PAGE;
@@ -112,10 +129,14 @@ export function Brokers({ balance }) {
   <//>`;
 }
 
+/**
+ * @param {number[]} ids
+ * @param {number[]} others
+ */
 const without = (ids, others) => ids.filter((id) => !others.includes(id));
-const links = (ids) => (ids.length ? brokerLinks(ids) : NONE);
+const links = (/** @type {number[]} */ ids) => (ids.length ? brokerLinks(ids) : NONE);
 
-function destination({ from, to, dirs = [], cause }) {
+function destination(/** @type {AnyMove} */ { from, to, dirs = [], cause }) {
   const added = without(to, from);
   if (added.length) return brokerLinks(added);
   if (dirs.length) return html`<code>${dirs[0][1]}</code> of ${brokerLinks([dirs[0][0]])}`;
@@ -123,7 +144,7 @@ function destination({ from, to, dirs = [], cause }) {
   return from.length === to.length && !cause ? "Another log directory" : NONE;
 }
 
-/** @type {Column[]} */
+/** @type {Column<AnyMove>[]} */
 const MOVE_COLUMNS = [
   {
     label: "Partition",
@@ -133,12 +154,12 @@ const MOVE_COLUMNS = [
   { label: "To", cell: destination },
 ];
 
-function progress({ copied_bytes: copied, total_bytes: total }) {
+function progress(/** @type {Api.RunningMove} */ { copied_bytes: copied, total_bytes: total }) {
   const part = Math.min(1, ratio(copied, total));
   return html`<${Bar} ratio=${part}>${percent(part)}<//>`;
 }
 
-/** @type {Column[]} */
+/** @type {Column<Api.RunningMove>[]} */
 const RUNNING_COLUMNS = [
   ...MOVE_COLUMNS,
   { label: "Started by", cell: (move) => (move.is_own ? "Balancer" : "Another tool") },
@@ -146,13 +167,17 @@ const RUNNING_COLUMNS = [
   { label: "Copied", isNumeric: true, cell: progress },
 ];
 
-/** @type {Column[]} */
+/** @type {Column<Api.Move>[]} */
 const PLANNED_COLUMNS = [
   ...MOVE_COLUMNS,
   { label: "Cause", cell: ({ cause }) => CAUSES[cause] ?? cause },
   { label: "To copy", isNumeric: true, cell: (move) => html`<${Bytes} value=${move.copied_bytes} />` },
 ];
 
+/**
+ * @template {AnyMove} T
+ * @param {{title: string, prefix: string, columns: Column<T>[], moves: {items: T[], total: number}}} props
+ */
 function Moves({ title, prefix, columns, moves: { items, total } }) {
   const list = useList({ prefix, limit: MOVES_PER_PAGE });
   const description =
@@ -167,8 +192,10 @@ function Moves({ title, prefix, columns, moves: { items, total } }) {
   <//>`;
 }
 
+/** @param {{moves: Api.Balance["running"]}} props */
 export const Running = ({ moves }) =>
   html`<${Moves} title="Running moves" prefix="running_" columns=${RUNNING_COLUMNS} moves=${moves} />`;
 
+/** @param {{moves: Api.Balance["planned"]}} props */
 export const Planned = ({ moves }) =>
   html`<${Moves} title="Planned moves" prefix="planned_" columns=${PLANNED_COLUMNS} moves=${moves} />`;

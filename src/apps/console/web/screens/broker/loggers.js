@@ -1,4 +1,3 @@
-// @ts-check
 /** The log levels of a broker. */
 
 import { useApi } from "../../lib/hooks.js";
@@ -10,13 +9,11 @@ import { Select } from "../../ui/form.js";
 import { Filter, localPage, Table, useList } from "../../ui/table.js";
 import { Badge } from "../../ui/value.js";
 
-/** @typedef {{name: string, level: string}} Logger */
-
 const ROOT = "root";
 const LEVELS = ["TRACE", "DEBUG", "INFO", "WARN", "ERROR", "FATAL"].map((value) => ({ value, label: value }));
 const INHERIT = { value: "", label: "Inherit from the parent logger" };
 
-/** @param {{broker: number, logger: Logger}} props */
+/** @param {{broker: number, logger: Api.Logger}} props */
 const SetLevel = ({ broker, logger: { name, level: current } }) =>
   html`<${ChangeDialog} name="set-log-level" title="Log level of ${name}" submit="Apply"
     change=${({ level }) => (level === current ? null : { broker, logger: name, level: level || null })}
@@ -24,7 +21,7 @@ const SetLevel = ({ broker, logger: { name, level: current } }) =>
     <${Select} label="Level" name="level" options=${name === ROOT ? LEVELS : [...LEVELS, INHERIT]} defaultValue=${current} />
   <//>`;
 
-/** @param {Logger} logger */
+/** @param {Api.Logger} logger */
 const level = ({ level }) =>
   level === "DEBUG" || level === "TRACE"
     ? html`<${Badge} tone="warn">${level}<//>`
@@ -33,16 +30,16 @@ const level = ({ level }) =>
 /** @param {import("../broker.js").TabProps} props */
 export default function Loggers({ broker, denied }) {
   const list = useList();
-  const edit = (logger) => html`<${Action} id="level:${logger.name}" kind="quiet" icon="edit"
+  const edit = (/** @type {Api.Logger} */ logger) => html`<${Action} id="level:${logger.name}" kind="quiet" icon="edit"
     label="Change the level of ${logger.name}" denied=${denied("alter_configs")}>
     <${SetLevel} broker=${broker.id} logger=${logger} /><//>`;
-  /** @type {import("../../ui/table.js").Column<Logger>[]} */
+  /** @type {Column<Api.Logger>[]} */
   const columns = [
     { label: "Logger", cell: ({ name }) => html`<code>${name}</code>` },
     { label: "Level", isBesideName: true, cell: level },
     { label: "Actions", isAction: true, cell: edit },
   ];
-  const page = (/** @type {Logger[]} */ loggers) => {
+  const page = (/** @type {Api.Logger[]} */ loggers) => {
     const rows = [...loggers].sort((a, b) => Number(b.name === ROOT) - Number(a.name === ROOT));
     return localPage(list, rows, columns, ({ name, level }) => `${name} ${level}`);
   };

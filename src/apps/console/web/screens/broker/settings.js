@@ -1,4 +1,3 @@
-// @ts-check
 /** All settings of a broker, with their meaning and source. */
 
 import { parseSetting, settingHint } from "../../lib/format.js";
@@ -12,15 +11,16 @@ import { Checkbox, Field, Select } from "../../ui/form.js";
 import { Filter, localPage, Table, useList } from "../../ui/table.js";
 import { Badge, Doc, SettingValue } from "../../ui/value.js";
 
-/** @typedef {import("../topic/settings.js").Setting & {scope: "cluster" | "broker" | "none"}} Setting */
-
-/** In order of precedence. */
+/**
+ * In order of precedence.
+ * @type {Record<string, string>}
+ */
 const SOURCES = { broker: "This broker", cluster: "All brokers", file: "Config file", default: "Default" };
 const BOOLEANS = ["true", "false"].map((value) => ({ value, label: value }));
 
-const isDynamic = (/** @type {Setting} */ { source }) => source === "broker" || source === "cluster";
+const isDynamic = (/** @type {Api.BrokerSetting} */ { source }) => source === "broker" || source === "cluster";
 
-/** @param {Setting} setting */
+/** @param {Api.BrokerSetting} setting */
 function value(setting) {
   if (setting.is_sensitive)
     return html`<span class="soft">${setting.source === "default" ? "not set" : "hidden"}</span>`;
@@ -29,13 +29,13 @@ function value(setting) {
     ${hasDefault && html`<small>After a reset: <${SettingValue} name=${setting.name} value=${setting.default} /></small>`}`;
 }
 
-/** @param {Setting} setting */
+/** @param {Api.BrokerSetting} setting */
 const source = (setting) =>
   setting.source === "default"
     ? html`<span class="soft">${SOURCES.default}</span>`
     : html`<${Badge} tone=${isDynamic(setting) ? "info" : undefined}>${SOURCES[setting.source]}<//>`;
 
-/** @param {{broker: number, setting: Setting}} props */
+/** @param {{broker: number, setting: Api.BrokerSetting}} props */
 function EditSetting({ broker, setting }) {
   const { name } = setting;
   // A value for this broker would hide a new value for all brokers.
@@ -45,7 +45,7 @@ function EditSetting({ broker, setting }) {
   const isReset = wantsReset && isSetInScope;
   // A sensitive value is unknown to the page, so an empty field leaves it unchanged.
   const current = setting.value ?? "";
-  const change = ({ value }) => {
+  const change = (/** @type {Fields} */ { value }) => {
     const next = isReset ? null : parseSetting(name, value);
     return next === current ? null : { broker: scope === "broker" ? broker : null, settings: { [name]: next } };
   };
@@ -82,7 +82,7 @@ export default function Settings({ broker, denied }) {
   const list = useList();
   const { changed, editable } = useRoute().query;
   const resource = useApi("cluster/settings", { broker: broker.id });
-  const edit = (/** @type {Setting} */ setting) => {
+  const edit = (/** @type {Api.BrokerSetting} */ setting) => {
     const isStatic = setting.scope === "none";
     const reason = isStatic
       ? `Change ${setting.name} in server.properties, and restart the broker.`
@@ -90,7 +90,7 @@ export default function Settings({ broker, denied }) {
     return html`<${Action} id="edit:${setting.name}" kind="quiet" icon=${isStatic ? "lock" : "edit"}
       label="Edit ${setting.name}" denied=${reason}><${EditSetting} broker=${broker.id} setting=${setting} /><//>`;
   };
-  /** @type {import("../../ui/table.js").Column<Setting>[]} */
+  /** @type {Column<Api.BrokerSetting>[]} */
   const columns = [
     {
       label: "Setting",
@@ -100,7 +100,7 @@ export default function Settings({ broker, denied }) {
     { label: "Source", isOptional: true, cell: source },
     { label: "Actions", isAction: true, cell: edit },
   ];
-  const page = (/** @type {Setting[]} */ settings) => {
+  const page = (/** @type {Api.BrokerSetting[]} */ settings) => {
     const wanted = settings.filter(
       ({ source, scope }) => (!changed || source !== "default") && (!editable || scope !== "none"),
     );

@@ -1,4 +1,3 @@
-// @ts-check
 /** The problems, disks, history, largest topics and certificates of a broker. */
 
 import { bytes, duration, ratio } from "../../lib/format.js";
@@ -16,18 +15,18 @@ import { CHARTS } from "../cluster/charts.js";
 import { certificateLeftMs, certificateTone, healthFindings, reportFindings } from "../cluster/findings.js";
 import { DiskBar } from "../cluster/summary.js";
 
-/** @typedef {import("../../ui/table.js").Column<any>[]} Columns */
+/** @typedef {Api.Directory & {isDraining?: boolean}} Disk */
 
 const DISK_CHART = { title: "Free disk space", metrics: { disk_usable_bytes: "Free" }, format: bytes };
 
-function diskState({ state, isDraining }) {
+function diskState(/** @type {Disk} */ { state, isDraining }) {
   if (isDraining && ["online", "cordoned"].includes(state)) return html`<${Badge} tone="info">Decommissioning<//>`;
   if (state === "online") return html`<${Status} tone="good">Online<//>`;
   if (state === "cordoned") return html`<${Badge} title="Accepts no new replicas">Cordoned<//>`;
   return html`<${Badge} tone="bad" title=${state}>Failed<//>`;
 }
 
-/** @type {Columns} */
+/** @type {Column<Disk>[]} */
 const DISK_COLUMNS = [
   { label: "Log directory", cell: ({ path }) => html`<code>${path}</code>` },
   { label: "State", isBesideName: true, cell: diskState },
@@ -45,10 +44,10 @@ const DISK_COLUMNS = [
   },
 ];
 
-/** @param {{disks: any[]} & import("../broker.js").TabProps} props */
+/** @param {{disks: Api.Directory[]} & import("../broker.js").TabProps} props */
 function Disks({ disks, broker: { id, markers }, deniedBalancing: denied }) {
   const rows = disks.map((disk) => ({ ...disk, isDraining: markers?.draining_dirs.includes(disk.path) }));
-  const action = ({ path, isDraining }) =>
+  const action = (/** @type {Disk} */ { path, isDraining }) =>
     isDraining
       ? html`<${Action} id="keep:${path}" kind="quiet" icon="close" label="Cancel the decommission of ${path}"
           denied=${denied}><${CancelDecommission} broker=${id} path=${path} /><//>`
@@ -59,8 +58,8 @@ function Disks({ disks, broker: { id, markers }, deniedBalancing: denied }) {
     rowKey=${({ path }) => path} />`;
 }
 
-/** @returns {Columns} */
-const topicColumns = (largestBytes) => [
+/** @returns {Column<Api.TopicUsage>[]} */
+const topicColumns = (/** @type {string} */ largestBytes) => [
   { label: "Topic", cell: ({ topic }) => html`<a href=${href(["topics", topic])}>${topic}</a>` },
   { label: "Replicas", isNumeric: true, cell: ({ replicas }) => html`<${Integer} value=${replicas} />` },
   {
@@ -70,13 +69,13 @@ const topicColumns = (largestBytes) => [
   },
 ];
 
-function validity(certificate) {
+function validity(/** @type {Api.Certificate} */ certificate) {
   const [leftMs, tone] = [certificateLeftMs(certificate), certificateTone(certificate)];
   const text = leftMs > 0 ? `${duration(leftMs)} left` : "Expired";
   return tone ? html`<${Badge} tone=${tone}>${text}<//>` : html`<${Status} tone="good">${text}<//>`;
 }
 
-/** @type {Columns} */
+/** @type {Column<Api.Certificate>[]} */
 const CERTIFICATE_COLUMNS = [
   { label: "Subject", cell: ({ subject }) => subject },
   { label: "Validity", isBesideName: true, cell: validity },
@@ -84,18 +83,21 @@ const CERTIFICATE_COLUMNS = [
   { label: "Expires", cell: (certificate) => html`<${Time} ms=${certificate.expiry_ms} />` },
 ];
 
+/** @param {Api.BrokerReport & {tab: import("../broker.js").TabProps}} props */
 const Report = ({ broker, product, disks, largest_topics: topics, certificates, tab }) => html`
   ${disks && html`<${Disks} disks=${disks} ...${tab} />`}
   ${product && html`<${History} broker=${broker} charts=${[...Object.values(CHARTS), DISK_CHART]} />`}
   ${
-    topics?.length > 0 &&
+    topics &&
+    topics.length > 0 &&
     html`<${Section} title="Largest topics">
       <${Table} caption="Largest topics" columns=${topicColumns(topics[0].bytes)} rows=${topics}
         rowKey=${({ topic }) => topic} />
     <//>`
   }
   ${
-    certificates?.length > 0 &&
+    certificates &&
+    certificates.length > 0 &&
     html`<${Section} title="Certificates">
       <${Table} caption="Certificates" columns=${CERTIFICATE_COLUMNS} rows=${certificates}
         rowKey=${(row) => JSON.stringify(row)} />

@@ -1,4 +1,3 @@
-// @ts-check
 /** One application: its topics, refusals, instances, API versions and telemetry. */
 
 import { duration, integer, plural } from "../../lib/format.js";
@@ -13,16 +12,14 @@ import { Ago, clientName, commas, Hints, None, Problems, throughput, TopicLink, 
 import { RefusalTable } from "./refusals.js";
 import { Telemetry } from "./telemetry.js";
 
-/** @typedef {import("../../ui/table.js").Column<any>[]} Columns */
-
-/** @type {Columns} */
+/** @type {typeof WRITE_COLUMNS} */
 const WRITES = [
   { label: "Topic", cell: ({ writes }) => html`<${TopicLink} topic=${writes.topic} tab="producers" />` },
   // The hints and the throttle time are above the table.
   ...WRITE_COLUMNS.map((column) => (column.label === "Problems" ? { ...column, label: "Errors" } : column)),
 ];
 
-/** @type {Columns} */
+/** @type {Column<Api.Reads>[]} */
 const READS = [
   { label: "Topic", cell: ({ topic }) => html`<${TopicLink} topic=${topic} tab="consumers" />` },
   {
@@ -38,7 +35,7 @@ const READS = [
   { label: "Errors", isWide: true, cell: (row) => html`<${Problems} errors=${row.errors} />` },
 ];
 
-/** @type {Columns} */
+/** @type {Column<Api.Instance>[]} */
 const INSTANCES = [
   { label: "Client id", cell: (row) => clientName(row.client_id) },
   { label: "Host", cell: (row) => row.host },
@@ -46,7 +43,11 @@ const INSTANCES = [
   { label: "Software", cell: (row) => row.software?.join(" ") ?? html`<${Unknown} />` },
 ];
 
-/** A section with a paged table, or nothing if there are no rows. */
+/**
+ * A section with a paged table, or nothing if there are no rows.
+ * @template T
+ * @param {{title: string, rows: T[], columns: Column<T>[], rowKey: (row: T) => string}} props
+ */
 function Rows({ title, rows, columns, rowKey }) {
   const list = useList({ sort: "rate", order: "desc", limit: 10, prefix: `${title.toLowerCase()}_` });
   if (rows.length === 0) return null;
@@ -55,8 +56,10 @@ function Rows({ title, rows, columns, rowKey }) {
   <//>`;
 }
 
+/** @param {{application: Api.ApplicationWithHints, latencyMs: number | null}} props */
 function Figures({ application, latencyMs }) {
-  const total = (rows) => throughput(rows.reduce((sum, row) => sum + row.bytes_per_second, 0));
+  const total = (/** @type {(Api.Reads | Api.Writes)[]} */ rows) =>
+    throughput(rows.reduce((sum, row) => sum + row.bytes_per_second, 0));
   const { writes, reads, throttle_ms: throttleMs } = application;
   return html`<${Stats}>
     <${Stat} label="Writes" detail=${plural(writes.length, "topic")}>${total(writes)}<//>
@@ -68,6 +71,7 @@ function Figures({ application, latencyMs }) {
   <//>`;
 }
 
+/** @param {{application: Api.ApplicationWithHints}} props */
 function Identity({ application }) {
   const groups = application.groups.map((group) => html`<a href=${href(["groups", group])}>${group}</a>`);
   const versions = Object.entries(application.oldest_versions).map(
@@ -84,6 +88,7 @@ function Identity({ application }) {
   return html`<${Section} title="Details"><div class="card"><${Facts} items=${items} /></div><//>`;
 }
 
+/** @param {Api.ApplicationDetails} props */
 const Details = ({ application, produce_latency_ms, refusals, collection }) => html`
   <${Figures} application=${application} latencyMs=${produce_latency_ms} />
   <${Hints} hints=${application.hints} />
@@ -99,7 +104,7 @@ const Details = ({ application, produce_latency_ms, refusals, collection }) => h
 export default function Application({ principal, clientId }) {
   const resource = useApi("client", { principal, client_id: clientId }, { everyMs: 5000 });
   const application = resource.data?.application;
-  const isConnected = application?.open_connections > 0;
+  const isConnected = Number(application?.open_connections) > 0;
   const status =
     application &&
     html`<${Badge} tone=${isConnected ? "good" : undefined}>${isConnected ? "Connected" : "Not connected"}<//>`;

@@ -1,4 +1,3 @@
-// @ts-check
 /** The list of applications. */
 
 import { useApi } from "../../lib/hooks.js";
@@ -9,7 +8,7 @@ import { Empty, Loaded } from "../../ui/feedback.js";
 import { Filter, Table, useList } from "../../ui/table.js";
 import { Ago, application, commas, None, Problems, software, throughput, TopicLink } from "./cells.js";
 
-function traffic({ bytes_per_second, topics, topic_count }, tab) {
+function traffic(/** @type {Api.Traffic} */ { bytes_per_second, topics, topic_count }, /** @type {string} */ tab) {
   if (topic_count === 0) return html`<${None} />`;
   const more = topic_count - topics.length;
   return html`${commas(topics.map((topic) => html`<${TopicLink} topic=${topic} tab=${tab} />`))}
@@ -17,12 +16,12 @@ function traffic({ bytes_per_second, topics, topic_count }, tab) {
 }
 
 /** The console reads nearly every topic, for searches and for the time lag. The page of the client names the topics. */
-const reads = ({ client_id, reads }) =>
+const reads = (/** @type {Api.ApplicationRow} */ { client_id, reads }) =>
   client_id === "ottla-console" && reads.topic_count > 0
     ? html`<span class="soft">for this console</span><small>${throughput(reads.bytes_per_second)}</small>`
     : traffic(reads, "consumers");
 
-/** @type {import("../../ui/table.js").Column<any>[]} */
+/** @type {Column<Api.ApplicationRow>[]} */
 const COLUMNS = [
   { label: "Client id", sort: "name", cell: application },
   { label: "Software", cell: software },
@@ -53,6 +52,7 @@ export default function Applications() {
   const { principal, client_id } = useRoute().query;
   const list = useList({ sort: "problems", order: "desc" });
   const clients = useApi("clients", { ...list.query, principal: principal || null, client_id }, { everyMs: 5000 });
+  /** @type {(name: string, label: string, value?: string) => Children} */
   const restriction = (name, label, value) =>
     value &&
     html`<${Button} icon="close" title="Show all clients" onClick=${() => list.set({ [name]: null })}>

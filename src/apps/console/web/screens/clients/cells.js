@@ -1,4 +1,3 @@
-// @ts-check
 /** Cells and columns that the screens about clients share. */
 
 import { bytes, compact, duration, integer, plural } from "../../lib/format.js";
@@ -7,8 +6,6 @@ import { href } from "../../lib/route.js";
 import { Notice } from "../../ui/feedback.js";
 import { bytesPerSecond } from "../../ui/history.js";
 import { Badge, Status, Unknown } from "../../ui/value.js";
-
-/** @typedef {{kind: string, evidence: string, advice: string}} Hint */
 
 const HINTS = {
   weak_acks: "Weak acks",
@@ -24,7 +21,8 @@ export const None = () => html`<span class="soft">none</span>`;
 export const clientName = (/** @type {string | null} */ id) => (id === null ? "(other)" : id || "(no client id)");
 
 /** Joins elements with commas. */
-export const commas = (items) => items.flatMap((item, index) => (index ? [", ", item] : [item]));
+export const commas = (/** @type {Children[]} */ items) =>
+  items.flatMap((item, index) => (index ? [", ", item] : [item]));
 
 /** @param {{topic: string | null, tab?: string}} props */
 export const TopicLink = ({ topic, tab }) =>
@@ -33,7 +31,7 @@ export const TopicLink = ({ topic, tab }) =>
     : html`<a href=${href(tab ? ["topics", topic, tab] : ["topics", topic])}>${topic}</a>`;
 
 /** The link to an application, above its principal. */
-export const application = ({ principal, client_id }) =>
+export const application = (/** @type {Api.ApplicationRow | Api.Producer} */ { principal, client_id }) =>
   html`${
     principal === null || client_id === null
       ? clientName(client_id)
@@ -41,7 +39,7 @@ export const application = ({ principal, client_id }) =>
   }<small>${principal ?? "(other principals)"}</small>`;
 
 /** The client libraries of an application, above the number of its instances. */
-export const software = ({ software, instances }) =>
+export const software = (/** @type {Api.ApplicationRow | Api.Producer} */ { software, instances }) =>
   html`${software.length ? software.slice(0, 2).join(", ") : html`<${Unknown} reason="The client does not send it." />`}
     ${software.length > 2 && ` and ${software.length - 2} more`}<small>${plural(instances, "instance")}</small>`;
 
@@ -59,7 +57,7 @@ export function Ago({ ms }) {
 
 /**
  * Badges for everything that is wrong with a client.
- * @param {{errors: number | Record<string, number>, throttleMs?: number, hints?: Hint[]}} props
+ * @param {{errors: number | Record<string, number>, throttleMs?: number, hints?: Api.Hint[]}} props
  */
 export function Problems({ errors, throttleMs = 0, hints = [] }) {
   const counts = typeof errors === "number" ? (errors ? [plural(errors, "error")] : []) : errorCounts(errors);
@@ -72,20 +70,22 @@ export function Problems({ errors, throttleMs = 0, hints = [] }) {
   return badges.length ? html`<span class="chips">${badges}</span>` : html`<${Status} tone="good">None<//>`;
 }
 
-const errorCounts = (errors) => Object.entries(errors).map(([name, count]) => `${compact(count)} ${name}`);
+const errorCounts = (/** @type {Record<string, number>} */ errors) =>
+  Object.entries(errors).map(([name, count]) => `${compact(count)} ${name}`);
 
-/** @param {{hints: Hint[], prefix?: string}} props */
+/** @param {{hints: Api.Hint[], prefix?: string}} props */
 export const Hints = ({ hints, prefix = "" }) =>
   hints.map(
     ({ kind, evidence, advice }) => html`<${Notice} tone="warn" title="${prefix}${HINTS[kind] ?? kind}:">
       ${evidence}. ${advice}<//>`,
   );
 
-const rate = (perSecond) => (perSecond > 0 && perSecond < 0.1 ? "< 0.1" : compact(Math.round(perSecond * 10) / 10));
+const rate = (/** @type {number} */ perSecond) =>
+  perSecond > 0 && perSecond < 0.1 ? "< 0.1" : compact(Math.round(perSecond * 10) / 10);
 
 export const throughput = (/** @type {number} */ perSecond) => bytesPerSecond(Math.ceil(perSecond));
 
-function settings({ acks, compression, is_transactional, is_idempotent }) {
+function settings(/** @type {Api.Writes} */ { acks, compression, is_transactional, is_idempotent }) {
   if (acks.length === 0) return html`<${Unknown} reason="No batch was written." />`;
   const codecs = compression.map((codec) => (codec === "none" ? "uncompressed" : codec));
   const guarantee = is_transactional ? "transactional" : is_idempotent ? "idempotent" : "not idempotent";
@@ -93,7 +93,7 @@ function settings({ acks, compression, is_transactional, is_idempotent }) {
     <small>${guarantee}</small>`;
 }
 
-function batches({ batches, records, bytes: size, duplicates }) {
+function batches(/** @type {Api.Writes} */ { batches, records, bytes: size, duplicates }) {
   if (batches === 0) return html`<${None} />`;
   const repeated = duplicates ? `, ${integer(duplicates)} sent again` : "";
   return html`${bytes(Math.round(size / batches))}
@@ -102,7 +102,7 @@ function batches({ batches, records, bytes: size, duplicates }) {
 
 /**
  * Columns for rows whose field `writes` has the writes of an application to a topic.
- * @type {import("../../ui/table.js").Column<any>[]}
+ * @type {Column<Partial<Api.Producer> & {writes: Api.Writes}>[]}
  */
 export const WRITE_COLUMNS = [
   {

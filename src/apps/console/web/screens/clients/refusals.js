@@ -1,4 +1,3 @@
-// @ts-check
 /** Refused connections and requests, each with its cause and a link to its remedy. */
 
 import { bytes } from "../../lib/format.js";
@@ -11,16 +10,16 @@ import { Filter, Table, useList } from "../../ui/table.js";
 import { Badge, Count } from "../../ui/value.js";
 import { Ago, clientName, TopicLink } from "./cells.js";
 
-const snakeCase = (name) => name.replace(/(?<=.)[A-Z]/g, "_$&").toLowerCase();
+const snakeCase = (/** @type {string} */ name) => name.replace(/(?<=.)[A-Z]/g, "_$&").toLowerCase();
 
-function resource({ resource, name }) {
+function resource(/** @type {Extract<Api.RefusalCause, {kind: "acl"}>} */ { resource, name }) {
   if (resource === "cluster") return "the cluster";
   const link = resource === "topic" ? html`<${TopicLink} topic=${name} />` : html`<code>${name}</code>`;
   return html`${resource.replace("_", " ")} ${link}`;
 }
 
 /** Returns the heading of a cause, and its details. */
-function explain(cause) {
+function explain(/** @type {Api.RefusalCause} */ cause) {
   switch (cause.kind) {
     case "acl":
       return [html`Lacks the permission ${cause.operation} on ${resource(cause)}`, "Denied by the ACLs"];
@@ -41,8 +40,10 @@ function explain(cause) {
   }
 }
 
+/** @param {{refusal: Api.RefusalRow}} props */
 function Remedy({ refusal: { cause, client, is_allowed_now } }) {
   const isReadOnly = Boolean(useSession().read_only_reason);
+  /** @type {(text: string, segments: string[], query?: Query) => Children} */
   const link = (text, segments, query) => html`<a class="button" href=${href(segments, query)}>${text}</a>`;
   if (is_allowed_now) return html`<${Badge} tone="good">Allowed now<//>`;
   if (cause.kind === "acl" && client.principal && !isReadOnly) {
@@ -60,13 +61,13 @@ function Remedy({ refusal: { cause, client, is_allowed_now } }) {
   return link("Setting", ["topics", cause.topic, "settings"], { filter: "max.message.bytes" });
 }
 
-function client({ client: { principal, client_id, host } }) {
+function client(/** @type {Api.RefusalRow} */ { client: { principal, client_id, host } }) {
   if (client_id === null) return html`${host}<small>${principal ?? "Not authenticated"}</small>`;
   return html`<a href=${href(["clients"], { client_id })}>${clientName(client_id)}</a>
     <small>${principal ?? "Not authenticated"}</small>`;
 }
 
-/** @type {import("../../ui/table.js").Column<any>[]} */
+/** @type {Column<Api.RefusalRow>[]} */
 const COLUMNS = [
   { label: "Client", sort: "client", cell: client },
   {
@@ -84,7 +85,10 @@ const COLUMNS = [
   { label: "Remedy", isAction: true, cell: (refusal) => html`<${Remedy} refusal=${refusal} />` },
 ];
 
-/** Takes the props of `Table` that select the rows. */
+/**
+ * Takes the props of `Table` that select the rows.
+ * @param {Partial<import("../../ui/table.js").TableProps<Api.RefusalRow>>} props
+ */
 export const RefusalTable = (props) =>
   html`<${Table} caption="Refusals" columns=${COLUMNS} rowKey=${({ client, cause }) => JSON.stringify([client, cause])}
     ...${props} />`;

@@ -1,4 +1,3 @@
-// @ts-check
 /** The metrics that the instances of an application push (KIP-714), and the subscription that requests them. */
 
 import { compact, duration, percent } from "../../lib/format.js";
@@ -29,9 +28,10 @@ const METRICS = {
   "connection.creation": ["Connections opened", compact],
 };
 
-function facts(metrics) {
+function facts(/** @type {Api.Telemetry["metrics"]} */ metrics) {
   return Object.entries(METRICS).flatMap(([name, [label, format]]) => {
-    const find = (suffix) => metrics[`producer.${name}${suffix}`] ?? metrics[`consumer.${name}${suffix}`];
+    const find = (/** @type {string} */ suffix) =>
+      metrics[`producer.${name}${suffix}`] ?? metrics[`consumer.${name}${suffix}`];
     const [value, max] = [find(".avg") ?? find(".total") ?? find(""), find(".max")];
     if (value === undefined) return [];
     return [
@@ -40,6 +40,7 @@ function facts(metrics) {
   });
 }
 
+/** @param {Api.Telemetry} props */
 const Instance = ({ client_id, instance_id, pushed_ms, metrics }) =>
   html`<div class="card stack">
     <div class="row spread">
@@ -48,7 +49,10 @@ const Instance = ({ client_id, instance_id, pushed_ms, metrics }) =>
     <${Facts} items=${facts(metrics)} />
   </div>`;
 
-function state({ telemetry, oldest_versions }, { denied, until_ms }) {
+function state(
+  /** @type {Api.ApplicationWithHints} */ { telemetry, oldest_versions },
+  /** @type {Api.Collection} */ { denied, until_ms },
+) {
   const isSupported = "GetTelemetrySubscriptions" in oldest_versions;
   const unsupported = "This client sends no telemetry. It needs the Java client 3.7 or librdkafka 2.5, or newer.";
   if (until_ms === null)
@@ -57,8 +61,9 @@ function state({ telemetry, oldest_versions }, { denied, until_ms }) {
   return html`Collecting until <${Time} ms=${until_ms} />. ${telemetry.length === 0 && waiting}`;
 }
 
+/** @param {Pick<Api.ApplicationDetails, "application" | "collection">} props */
 export function Telemetry({ application, collection }) {
-  const change = () => ({ client_id: application.client_id });
+  const change = () => (application.client_id === null ? null : { client_id: application.client_id });
   const action =
     collection.until_ms === null
       ? html`<${Action} id="collect" icon="play" text="Collect for 15 minutes" denied=${collection.denied}>

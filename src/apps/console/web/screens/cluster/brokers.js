@@ -1,4 +1,3 @@
-// @ts-check
 /** The list of brokers. Versions, disks and the health check arrive separately, because they wait for the brokers. */
 
 import { html } from "../../lib/preact.js";
@@ -11,31 +10,32 @@ import { CHARTS } from "./charts.js";
 import { brokerHref, fullestDisk, healthFindings, reportFindings } from "./findings.js";
 import { BrokerState, DiskBar, Pending, productName, stopVerdict, useHealth, useReports } from "./summary.js";
 
-/** @typedef {import("./summary.js").Broker} Broker */
-
 const NONE = html`<span class="soft">–</span>`;
 
-function safeToStop(/** @type {Broker} */ broker, health) {
+function safeToStop(/** @type {Api.Broker} */ broker, /** @type {Resource<Api.Health>} */ health) {
   if (broker.state === "fenced") return NONE;
   if (!health.data) return html`<${Pending} resource=${health} />`;
   const { answer, tone, reason } = stopVerdict(broker.id, health.data);
   return html`<span title=${reason}><${Status} tone=${tone}>${answer}<//></span>`;
 }
 
-/** @returns {import("../../ui/table.js").Column<Broker>[]} */
+/** @type {(cluster: Api.Brokers, reports: Resource<Api.Reports>, health: Resource<Api.Health>) => Column<Api.Broker>[]} */
 function columns({ controller }, reports, health) {
-  /** Makes a cell from the report of a broker. `show` returns nothing if the report lacks the value. */
+  /**
+   * Makes a cell from the report of a broker. `show` returns nothing if the report lacks the value.
+   * @type {(show: (report: Api.BrokerReport) => Children) => (broker: Api.Broker) => Children}
+   */
   const reported = (show) => (broker) => {
     const report = reports.data?.reports.find((report) => report.broker === broker.id);
     return (report && show(report)) || html`<${Pending} resource=${reports} />`;
   };
-  const size = ({ disks }) =>
+  const size = (/** @type {Api.BrokerReport} */ { disks }) =>
     disks && html`<${Bytes} value=${disks.reduce((sum, disk) => sum + BigInt(disk.used_bytes), 0n)} />`;
-  const usage = ({ disks }) => {
+  const usage = (/** @type {Api.BrokerReport} */ { disks }) => {
     const disk = fullestDisk(disks ?? []);
     return disk && html`<${DiskBar} disk=${disk} />`;
   };
-  const name = ({ id }) =>
+  const name = (/** @type {Api.Broker} */ { id }) =>
     html`<a href=${brokerHref(id)}>Broker ${id}</a>${id === controller && html`${" "}<${Badge}>controller<//>`}`;
   return [
     { label: "Broker", cell: name },
@@ -59,6 +59,7 @@ function columns({ controller }, reports, health) {
   ];
 }
 
+/** @param {{cluster: Api.Brokers}} props */
 function Overview({ cluster }) {
   const [reports, health] = [useReports(), useHealth()];
   const problems = [

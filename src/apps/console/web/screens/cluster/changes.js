@@ -1,12 +1,12 @@
-// @ts-check
 /** The dialog that elects leaders. */
 
 import { html } from "../../lib/preact.js";
 import { ChangeDialog } from "../../ui/change.js";
 import { Field } from "../../ui/form.js";
 
-const ofTopic = ({ topic }) => ({ topic: topic.trim() || null });
+const ofTopic = (/** @type {Fields} */ { topic }) => ({ topic: topic.trim() || null });
 
+/** @param {{hint: string}} props */
 const TopicField = ({ hint }) =>
   html`<${Field} label="Topic" name="topic" maxlength="249" placeholder="All topics" hint=${hint} />`;
 

@@ -1,4 +1,3 @@
-// @ts-check
 /** The charts of a broker or of all brokers. */
 
 import { compact } from "../../lib/format.js";

@@ -1,4 +1,3 @@
-// @ts-check
 /** The finalized feature levels of the cluster. */
 
 import { useApi } from "../../lib/hooks.js";
@@ -7,6 +6,7 @@ import { Loaded } from "../../ui/feedback.js";
 import { Table } from "../../ui/table.js";
 import { Badge, Status } from "../../ui/value.js";
 
+/** @type {Lookup<string, string>} */
 const MEANINGS = {
   "metadata.version": "Formats of the metadata log and of the requests between nodes.",
   "kraft.version": "Controllers can be added and removed at runtime (KIP-853).",
@@ -17,12 +17,12 @@ const MEANINGS = {
   "streams.version": "The rebalance protocol of Kafka Streams (KIP-1071).",
 };
 
-function state({ level, max }) {
+function state(/** @type {Api.FeatureRow} */ { level, max }) {
   if (level === 0) return html`<${Status}>Off<//>`;
   return level < max ? html`<${Badge} tone="info">Upgrade available<//>` : html`<${Status} tone="good">Latest<//>`;
 }
 
-/** @type {import("../../ui/table.js").Column<any>[]} */
+/** @type {Column<Api.FeatureRow>[]} */
 const COLUMNS = [
   {
     label: "Feature",

@@ -1,40 +1,33 @@
-// @ts-check
 /** Problems of brokers and partitions, from the routes `cluster/health` and `cluster/reports`. */
 
 import { bytes, duration, percent, plural, ratio } from "../../lib/format.js";
 import { html } from "../../lib/preact.js";
 import { href } from "../../lib/route.js";
 
-/** @typedef {import("../../ui/problems.js").Problem & {nodes: number[]}} Finding */
-
-/**
- * @typedef {object} Disk
- * @property {string} path
- * @property {string} state
- * @property {number} replicas
- * @property {string} used_bytes Size of the replicas. Other files can use the disk too.
- * @property {string | null} free_bytes
- * @property {string | null} total_bytes
- * @property {string | null} full_in_ms Null unless the history shows that the disk is filling up.
- */
+/** @typedef {Problem & {nodes: number[]}} Finding */
 
 const DAY_MS = 864e5;
 const DISK_LIMITS = { bad: { usage: 0.97, leftMs: DAY_MS }, warn: { usage: 0.9, leftMs: 7 * DAY_MS } };
 const CERTIFICATE_LIMITS_MS = { bad: 7 * DAY_MS, warn: 30 * DAY_MS };
 
-export const brokerHref = (id, ...tab) => href(["cluster", "brokers", id, ...tab]);
+export const brokerHref = (/** @type {number} */ id, /** @type {string[]} */ ...tab) =>
+  href(["cluster", "brokers", id, ...tab]);
 
 /** Separates the items with commas. */
-export const listed = (items) => items.flatMap((item, index) => (index ? [", ", item] : [item]));
+export const listed = (/** @type {Children[]} */ items) =>
+  items.flatMap((item, index) => (index ? [", ", item] : [item]));
 
-export const brokerLinks = (ids) => listed(ids.map((id) => html`<a href=${brokerHref(id)}>${id}</a>`));
+export const brokerLinks = (/** @type {number[]} */ ids) =>
+  listed(ids.map((id) => html`<a href=${brokerHref(id)}>${id}</a>`));
 
+/** @type {Record<string, [Problem["tone"], string, string]>} */
 const PARTITION_KINDS = {
   offline: ["bad", "offline", "No reads and writes, because no in-sync replica is available on"],
   under_min_isr: ["bad", "below min.insync.replicas", "Writes with acks=all fail. Replicas are out of sync on"],
   under_replicated: ["warn", "under-replicated", "Replicas are out of sync on"],
 };
 
+/** @type {Record<string, (id?: number) => [Problem["tone"], string]>} */
 const NODE_KINDS = {
   no_controller: () => ["bad", "The cluster has no active controller"],
   controller: (id) => ["warn", id === undefined ? "A controller is unreachable" : `Controller ${id} is not in sync`],
@@ -51,9 +44,9 @@ const NODE_KINDS = {
 };
 
 /** @returns {Finding} */
-function ofPartitions({ kind, nodes, partitions, topics, more_topics: moreTopics }) {
+function ofPartitions(/** @type {Api.ProblemRow} */ { kind, nodes, partitions, topics, more_topics: moreTopics }) {
   const [tone, state, cause] = PARTITION_KINDS[kind];
-  const link = (topic) => href(["topics", topic, "partitions"], { problems: true });
+  const link = (/** @type {string} */ topic) => href(["topics", topic, "partitions"], { problems: true });
   const isOneTopic = topics.length === 1;
   const names = listed(topics.map((topic) => html`<a href=${link(topic)}>${topic}</a>`));
   return {
@@ -68,7 +61,7 @@ function ofPartitions({ kind, nodes, partitions, topics, more_topics: moreTopics
 }
 
 /** @returns {Finding} */
-function ofNode({ kind, nodes, message }) {
+function ofNode(/** @type {Api.ProblemRow} */ { kind, nodes, message }) {
   const [tone, title] = NODE_KINDS[kind](nodes[0]);
   const isQuorum = kind.endsWith("controller");
   const link = isQuorum ? href(["cluster", "quorum"]) : brokerHref(nodes[0]);
@@ -76,38 +69,43 @@ function ofNode({ kind, nodes, message }) {
 }
 
 /** Lists the problems of nodes first, because they usually cause those of partitions. */
-export const healthFindings = ({ problems }) => [
+export const healthFindings = (/** @type {Api.Health} */ { problems }) => [
   ...problems.filter(({ kind }) => kind in NODE_KINDS).map(ofNode),
   ...problems.filter(({ kind }) => kind in PARTITION_KINDS).map(ofPartitions),
 ];
 
 /** Returns the used part of a disk from 0 to 1, or null if it is unknown. */
-export const diskUsage = (/** @type {Disk} */ { free_bytes: free, total_bytes: total }) =>
+export const diskUsage = (/** @type {Api.Directory} */ { free_bytes: free, total_bytes: total }) =>
   free === null || total === null ? null : 1 - ratio(free, total);
 
 /** @returns {"bad" | "warn" | undefined} */
-export function diskTone(/** @type {Disk} */ disk) {
-  const exceeds = ({ usage, leftMs }) =>
+export function diskTone(/** @type {Api.Directory} */ disk) {
+  const exceeds = (/** @type {typeof DISK_LIMITS.bad} */ { usage, leftMs }) =>
     (diskUsage(disk) ?? 0) >= usage || Number(disk.full_in_ms ?? Infinity) < leftMs;
   return exceeds(DISK_LIMITS.bad) ? "bad" : exceeds(DISK_LIMITS.warn) ? "warn" : undefined;
 }
 
-/** @returns {Disk | undefined} */
-export const fullestDisk = (/** @type {Disk[]} */ disks) =>
+/** @returns {Api.Directory | undefined} */
+export const fullestDisk = (/** @type {Api.Directory[]} */ disks) =>
   disks.filter((disk) => diskUsage(disk) !== null).sort((a, b) => Number(diskUsage(b)) - Number(diskUsage(a)))[0];
 
-export const certificateLeftMs = ({ expiry_ms: expiryMs }) => Number(expiryMs) - Date.now();
+export const certificateLeftMs = (/** @type {Api.Certificate} */ { expiry_ms: expiryMs }) =>
+  Number(expiryMs) - Date.now();
 
 /** @returns {"bad" | "warn" | undefined} */
-export function certificateTone(certificate) {
+export function certificateTone(/** @type {Api.Certificate} */ certificate) {
   const leftMs = certificateLeftMs(certificate);
   return leftMs < CERTIFICATE_LIMITS_MS.bad ? "bad" : leftMs < CERTIFICATE_LIMITS_MS.warn ? "warn" : undefined;
 }
 
-/** @returns {Finding[]} */
+/**
+ * @param {number} broker
+ * @param {Api.Directory} disk
+ * @returns {Finding[]}
+ */
 function ofDisk(broker, disk) {
   const [tone, usage] = [diskTone(disk), diskUsage(disk)];
-  if (!tone || usage === null) return [];
+  if (!tone || usage === null || disk.free_bytes === null || disk.total_bytes === null) return [];
   const state = disk.full_in_ms === null ? `is ${percent(usage)} full` : `is full in ${duration(disk.full_in_ms)}`;
   const trend = disk.full_in_ms === null ? "" : " The estimate follows the trend of the last 24 hours.";
   const cause = `${disk.path} has ${bytes(disk.free_bytes)} of ${bytes(disk.total_bytes)} free.${trend}`;
@@ -117,6 +115,8 @@ function ofDisk(broker, disk) {
 
 /**
  * Reports only the certificate of a broker that expires first, because its listeners often share one.
+ * @param {number} broker
+ * @param {Api.Certificate[]} certificates
  * @returns {Finding[]}
  */
 function ofCertificates(broker, certificates) {
@@ -130,7 +130,7 @@ function ofCertificates(broker, certificates) {
 }
 
 /** @returns {Finding[]} */
-export const reportFindings = ({ reports }) =>
+export const reportFindings = (/** @type {Api.Reports} */ { reports }) =>
   reports.flatMap(({ broker, disks, certificates }) => [
     ...(disks ?? []).flatMap((disk) => ofDisk(broker, disk)),
     ...ofCertificates(broker, certificates ?? []),

@@ -1,4 +1,3 @@
-// @ts-check
 /** The voters and observers of the metadata log. */
 
 import { duration, integer } from "../../lib/format.js";
@@ -9,6 +8,7 @@ import { Table } from "../../ui/table.js";
 import { Badge, Integer, Unknown } from "../../ui/value.js";
 import { brokerHref } from "./findings.js";
 
+/** @type {Record<string, Children>} */
 const ROLES = {
   leader: html`<${Badge} tone="info">Leader<//>`,
   voter: "Voter",
@@ -18,13 +18,13 @@ const ROLES = {
 /** Followers fetch twice a second, so a shorter time is no sign of lag. */
 const RECENT_MS = 2000;
 
-function caughtUp({ caught_up_ms_ago: ms }) {
+function caughtUp(/** @type {Api.QuorumMember} */ { caught_up_ms_ago: ms }) {
   if (ms === null) return html`<${Unknown} />`;
   return Number(ms) < RECENT_MS ? "now" : `${duration(ms)} ago`;
 }
 
-/** @returns {import("../../ui/table.js").Column<any>[]} */
-const columns = (brokers) => [
+/** @returns {Column<Api.QuorumMember>[]} */
+const columns = (/** @type {Api.Broker[]} */ brokers) => [
   {
     label: "Node",
     cell: ({ id }) =>
@@ -50,7 +50,7 @@ const columns = (brokers) => [
   },
 ];
 
-function describe({ members, leader_epoch: epoch, high_watermark: highWatermark }) {
+function describe(/** @type {Api.Quorum} */ { members, leader_epoch: epoch, high_watermark: highWatermark }) {
   const voters = members.filter(({ role }) => role !== "observer").length;
   const majority = voters === 1 ? "the only voter" : `${Math.floor(voters / 2) + 1} of the ${voters} voters`;
   return `Changes of the metadata need ${majority}. Leader epoch ${epoch}, high watermark ${integer(highWatermark)}.`;

@@ -1,4 +1,3 @@
-// @ts-check
 /** The partitions that are being moved, with the progress of their copies. */
 
 import { percent, ratio } from "../../lib/format.js";
@@ -12,9 +11,9 @@ import { Filter, localPage, Table, useList } from "../../ui/table.js";
 import { Bar, Bytes, Unknown } from "../../ui/value.js";
 import { brokerLinks } from "./findings.js";
 
-const brokers = (ids) => (ids.length ? brokerLinks(ids) : html`<span class="soft">–</span>`);
+const brokers = (/** @type {number[]} */ ids) => (ids.length ? brokerLinks(ids) : html`<span class="soft">–</span>`);
 
-function progress({ size_bytes: size, copied_bytes: copied }) {
+function progress(/** @type {Api.Reassignment} */ { size_bytes: size, copied_bytes: copied }) {
   if (size === null || copied === null) return html`<${Unknown} />`;
   const part = size === "0" ? 1 : Math.min(1, ratio(copied, size));
   return html`<${Bar} ratio=${part}>${percent(part)}<//>`;
@@ -25,8 +24,8 @@ const Cancel = ({ topic }) =>
   html`<${ChangeDialog} name="cancel-reassignment" title=${topic ? `Cancel the moves of ${topic}` : "Cancel all moves"}
     submit="Stop moving" change=${() => ({ topic })} done="Cancelled the moves." />`;
 
-/** @returns {import("../../ui/table.js").Column<any>[]} */
-const columns = (denied) => [
+/** @returns {Column<Api.Reassignment>[]} */
+const columns = (/** @type {Denial} */ denied) => [
   {
     label: "Partition",
     cell: ({ topic, partition }) => html`<a href=${href(["topics", topic, "partitions"])}>${topic}-${partition}</a>`,

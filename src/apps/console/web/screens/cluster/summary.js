@@ -1,4 +1,3 @@
-// @ts-check
 /** Types, requests and cells that the screens of the cluster and of a broker share. */
 
 import { bytes, percent, plural } from "../../lib/format.js";
@@ -8,25 +7,13 @@ import { Badge, Bar, Status, Unknown } from "../../ui/value.js";
 import { diskTone, diskUsage } from "./findings.js";
 
 /**
- * @typedef {object} Broker
- * @property {number} id
- * @property {string | null} rack
- * @property {"active" | "stopping" | "fenced"} state
- * @property {string[]} endpoints
- * @property {number} replicas
- * @property {number} leaders
- * @property {number} out_of_sync
- * @property {number} electable Partitions that an election would give to this broker.
- * @property {{maintenance_until_ms: string | null, is_draining: boolean, draining_dirs: string[]} | null} markers
- */
-
-/**
  * @typedef {object} TabProps
- * @property {import("../../lib/hooks.js").Resource<any>} cluster
+ * @property {Resource<Api.Brokers>} cluster
  * @property {(operation: string) => string | null} denied Why the user may not perform an operation on the cluster.
  * @property {string | null} deniedBalancing Why the user may not control the balancer or begin a maintenance.
  */
 
+/** @type {Record<string, string>} */
 const PERMISSIONS = { alter: "Alter", alter_configs: "AlterConfigs" };
 const PRODUCTS = { ottla: "Ottla", apache_kafka: "Apache Kafka" };
 
@@ -34,7 +21,7 @@ const PRODUCTS = { ottla: "Ottla", apache_kafka: "Apache Kafka" };
 export function useCluster() {
   const cluster = useApi("cluster", {}, { everyMs: 5000 });
   // Without the list of operations, the preview of a change names the missing permission.
-  const denied = (operation) =>
+  const denied = (/** @type {string} */ operation) =>
     cluster.data?.operations.includes(operation) === false
       ? `You lack the permission ${PERMISSIONS[operation]} on the cluster.`
       : null;
@@ -46,15 +33,18 @@ export const useHealth = () => useApi("cluster/health", {}, { everyMs: 10_000 })
 /** @param {string} [broker] All brokers by default. */
 export const useReports = (broker) => useApi("cluster/reports", { broker }, { everyMs: 15_000 });
 
-/** Shows that a value is being loaded, or that it is unknown. */
+/**
+ * Shows that a value is being loaded, or that it is unknown.
+ * @param {{resource: Resource<unknown>}} props
+ */
 export const Pending = ({ resource }) =>
   resource.isLoading ? html`<span class="soft">…</span>` : html`<${Unknown} reason=${resource.error?.message} />`;
 
 /** Returns "Ottla 0.1.0" or "Apache Kafka 4.3", or null if the broker has not responded. */
-export const productName = (report) =>
+export const productName = (/** @type {Api.BrokerReport | undefined} */ report) =>
   report?.product ? [PRODUCTS[report.product], report.version].filter(Boolean).join(" ") : null;
 
-/** @param {{broker: Broker, health: any}} props */
+/** @param {{broker: Api.Broker, health?: Api.Health}} props */
 export function BrokerState({ broker, health }) {
   if (broker.state === "fenced") return html`<${Badge} tone="bad">Fenced<//>`;
   if (broker.state === "stopping") return html`<${Badge} tone="warn">Stopping<//>`;
@@ -70,7 +60,10 @@ export function BrokerState({ broker, health }) {
  * Answers "safe to stop?" like `ottla cluster health --can-stop`.
  * @returns {{answer: string, tone?: "good" | "warn", reason: string}}
  */
-export function stopVerdict(id, { required_nodes: required, unchecked, problems }) {
+export function stopVerdict(
+  /** @type {number} */ id,
+  /** @type {Api.Health} */ { required_nodes: required, unchecked, problems },
+) {
   const reason = required.find((node) => node.id === id)?.reason;
   if (reason) return { answer: "No", tone: "warn", reason: `${reason[0].toUpperCase()}${reason.slice(1)}.` };
   if (unchecked.length) return { answer: "Unknown", reason: `Not checked: ${unchecked[0]}.` };
@@ -79,7 +72,7 @@ export function stopVerdict(id, { required_nodes: required, unchecked, problems 
   return { answer: "Yes", tone: "good", reason: "All partitions and the quorum remain available." };
 }
 
-/** @param {{disk: import("./findings.js").Disk}} props */
+/** @param {{disk: Api.Directory}} props */
 export function DiskBar({ disk }) {
   const usage = diskUsage(disk);
   if (usage === null) return html`<${Unknown} />`;

@@ -1,4 +1,3 @@
-// @ts-check
 /** Open transactions, and hanging ones that no coordinator will end. */
 
 import { useApi } from "../../lib/hooks.js";
@@ -16,27 +15,28 @@ const PARTITIONS_SHOWN_MAX = 3;
 /** A transaction that is open for longer delays consumers noticeably. */
 const LONG_MS = 60_000;
 
-const topicLink = ({ topic, partition }) => html`<a href=${href(["topics", topic])}>${topic}-${partition}</a>`;
+const topicLink = (/** @type {Api.Partition} */ { topic, partition }) =>
+  html`<a href=${href(["topics", topic])}>${topic}-${partition}</a>`;
 
-function partitions({ partitions }) {
+function partitions(/** @type {Api.TransactionRow} */ { partitions }) {
   const more = partitions.length - PARTITIONS_SHOWN_MAX;
   if (partitions.length === 0) return html`<span class="soft">–</span>`;
   return html`${listed(partitions.slice(0, PARTITIONS_SHOWN_MAX).map(topicLink))}${more > 0 && ` and ${more} more`}`;
 }
 
-function state({ state, open_for_ms: ms }) {
+function state(/** @type {Api.TransactionRow} */ { state, open_for_ms: ms }) {
   const label = { Ongoing: "Open", PrepareCommit: "Committing" }[state] ?? "Aborting";
   return Number(ms) > LONG_MS ? html`<${Badge} tone="warn">${label}<//>` : html`<${Status} tone="good">${label}<//>`;
 }
 
-const abort = ({ transactional_id: id, may_abort: mayAbort }) =>
+const abort = (/** @type {Api.TransactionRow} */ { transactional_id: id, may_abort: mayAbort }) =>
   html`<${Action} id="abort:${id}" kind="quiet" text="Abort" label="Abort the transaction of ${id}"
     denied=${!mayAbort && `You lack the permission Write on transactional id ${id}.`}>
     <${ChangeDialog} name="abort-transaction" title="Abort transaction" change=${() => ({ transactional_id: id })}
       done="Aborted the transaction of ${id}." />
   <//>`;
 
-/** @type {import("../../ui/table.js").Column<any>[]} */
+/** @type {Column<Api.TransactionRow>[]} */
 const OPEN_COLUMNS = [
   { label: "Transactional id", cell: (row) => html`${row.transactional_id}<small>Producer ${row.producer_id}</small>` },
   { label: "State", cell: state },
@@ -51,10 +51,10 @@ const OPEN_COLUMNS = [
   { label: "Actions", isAction: true, cell: abort },
 ];
 
-const hangingKey = (row) => `${row.topic}-${row.partition}@${row.start_offset}`;
+const hangingKey = (/** @type {Api.HangingTransaction} */ row) => `${row.topic}-${row.partition}@${row.start_offset}`;
 
-/** @returns {import("../../ui/table.js").Column<any>[]} */
-const hangingColumns = (denied) => [
+/** @returns {Column<Api.HangingTransaction>[]} */
+const hangingColumns = (/** @type {Denial} */ denied) => [
   { label: "Partition", cell: topicLink },
   { label: "Start offset", isNumeric: true, cell: (row) => html`<${Integer} value=${row.start_offset} />` },
   { label: "Producer", cell: (row) => row.producer_id },
@@ -72,13 +72,16 @@ const hangingColumns = (denied) => [
 
 function Open() {
   const list = useList();
-  const empty = (isComplete) => html`<${Empty} icon=${isComplete ? "good" : "search"} level="3"
+  const empty = (/** @type {boolean} */ isComplete) => html`<${Empty} icon=${isComplete ? "good" : "search"} level="3"
     title=${isComplete ? "No transaction is open" : "The responding brokers have no open transaction"}>
     <p>This list covers the transactional ids that you may describe.</p>
   <//>`;
   return html`<${Section} title="Open transactions" actions=${html`<${Filter} list=${list} label="Filter by id" />`}
     description="Consumers with read_committed wait at the first record of an open transaction.">
-    <${Loaded} resource=${useApi("cluster/transactions", {}, { everyMs: 5000 })}>${({ transactions, omissions }) => html`
+    <${Loaded} resource=${useApi("cluster/transactions", {}, { everyMs: 5000 })}>${({
+      transactions,
+      omissions,
+    }) => html`
       <${Table} caption="Open transactions" columns=${OPEN_COLUMNS} rowKey=${(row) => row.transactional_id} list=${list}
         page=${localPage(list, transactions, OPEN_COLUMNS, (row) => row.transactional_id)}
         empty=${empty(omissions.length === 0)} />`}
@@ -86,8 +89,9 @@ function Open() {
   <//>`;
 }
 
+/** @param {{denied: Denial}} props */
 function Hanging({ denied }) {
-  const content = ({ transactions, omissions }) => {
+  const content = (/** @type {Api.Output<"cluster/transactions/hanging">} */ { transactions, omissions }) => {
     if (transactions.length === 0)
       return (
         omissions.length === 0 && html`<${Notice} tone="good">No transaction hangs in the topics that you may read.<//>`

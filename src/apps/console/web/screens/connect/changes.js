@@ -1,4 +1,3 @@
-// @ts-check
 /** The buttons and dialogs that operate a connector. */
 
 import { html } from "../../lib/preact.js";
@@ -7,9 +6,10 @@ import { ChangeDialog } from "../../ui/change.js";
 import { Action } from "../../ui/dialog.js";
 import { IntegerField, TextArea } from "../../ui/form.js";
 
-/** @typedef {import("./summary.js").Connector} Connector */
-
-/** Icon, text of the button, title of the dialog, and start of the toast. */
+/**
+ * Icon, text of the button, title of the dialog, and start of the toast.
+ * @satisfies {Record<string, [IconName, string, string, string]>}
+ */
 const ACTIONS = {
   pause: ["pause", "Pause", "Pause connector", "Pausing"],
   resume: ["play", "Resume", "Resume connector", "Resuming"],
@@ -22,7 +22,7 @@ const ACTIONS = {
 
 /**
  * Other props go to `Action`.
- * @param {{connector: Connector, action: keyof typeof ACTIONS} & Record<string, any>} props
+ * @param {{connector: Api.ConnectorSummary, action: keyof typeof ACTIONS} & import("../../ui/button.js").ButtonProps} props
  */
 export function Operate({ connector: { cluster, name }, action, ...rest }) {
   const [icon, text, title, done] = ACTIONS[action];
@@ -33,16 +33,16 @@ export function Operate({ connector: { cluster, name }, action, ...rest }) {
   <//>`;
 }
 
-/** @param {{connector: Connector, task: number, denied: string | null}} props */
+/** @param {{connector: Api.ConnectorSummary, task: number, denied: string | null}} props */
 export const RestartTask = ({ connector: { cluster, name }, task, denied }) =>
   html`<${Action} id="restart:${task}" kind="quiet" icon="reload" label="Restart task ${task}" denied=${denied}>
     <${ChangeDialog} name="operate-connector" title="Restart task" done="Restarting task ${task} of ${name}."
       change=${() => ({ cluster, connector: name, action: { restart_task: task } })} />
   <//>`;
 
-/** @param {{connector: Connector, row: import("./offsets.js").Offset, denied: string | null}} props */
+/** @param {{connector: Api.ConnectorSummary, row: Api.OffsetView, denied: string | null}} props */
 export function EditOffset({ connector: { cluster, name }, row: { partition, offset, sink }, denied }) {
-  const change = (fields) => {
+  const change = (/** @type {Fields} */ fields) => {
     const next = sink ? `{"kafka_offset":${BigInt(fields.offset)}}` : fields.offset.trim();
     return next === offset ? null : { cluster, connector: name, partition, offset: next || null };
   };

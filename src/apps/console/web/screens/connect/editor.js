@@ -1,4 +1,3 @@
-// @ts-check
 /**
  * The dialogs that create and edit a connector, with a form from the definitions of its plugin.
  *
@@ -18,15 +17,7 @@ import { MASK, simpleName } from "./summary.js";
 
 /** @typedef {Record<string, string>} Settings */
 
-/**
- * @typedef {object} Definition
- * @property {string} name
- * @property {string} [type]
- * @property {boolean} [required]
- * @property {string | null} [default_value]
- * @property {string | null} [importance]
- * @property {string | null} [documentation]
- */
+/** @typedef {Partial<Api.PluginSetting> & {name: string}} Definition */
 
 const CLASS = "connector.class";
 const FIXED = ["name", CLASS];
@@ -50,14 +41,20 @@ function parseSettings(/** @type {string} */ text) {
   );
 }
 
-/** @param {{definition: Definition, value?: string, plugins: any[], onValue: (value: string) => void}} props */
+/** @param {{definition: Definition, value?: string, plugins: Api.Plugin[], onValue: (value: string) => void}} props */
 function SettingField({ definition, value = "", plugins, onValue }) {
   const { name, type, required, default_value: fallback, documentation } = definition;
   const hint = value.includes(MASK)
     ? "The hidden part is kept unless you change this field. Then enter the whole value."
     : documentation?.replace(/<[^<>]+>/g, "");
   const label = html`<code>${name}</code>${required && html`${" "}<small>required</small>`}`;
-  const field = { label, hint, value, onInput: (event) => onValue(event.currentTarget.value) };
+  const field = {
+    label,
+    hint,
+    value,
+    onInput: (/** @type {FieldEvent} */ event) => onValue(event.currentTarget.value),
+  };
+  /** @type {Lookup<string, string>} */
   const kind = { "key.converter": "converter", "value.converter": "converter", "header.converter": "header_converter" };
   const classes = plugins.filter((plugin) => plugin.type === kind[name]).map((plugin) => plugin.class);
   const choices = type === "BOOLEAN" ? ["true", "false"] : classes;
@@ -74,7 +71,7 @@ function SettingField({ definition, value = "", plugins, onValue }) {
   return html`<${Field} ...${field} ...${secret} isCode placeholder=${fallback ?? ""} />`;
 }
 
-/** @param {{cluster: string, settings: Settings, plugins: any[], set: (name: string, value: string) => void}} props */
+/** @param {{cluster: string, settings: Settings, plugins: Api.Plugin[], set: (name: string, value: string) => void}} props */
 function PluginFields({ cluster, settings, plugins, set }) {
   const { data, error } = useApi("connect/plugin", { cluster, class: settings[CLASS] });
   // A field stays visible when the user empties it.
@@ -85,7 +82,7 @@ function PluginFields({ cluster, settings, plugins, set }) {
   const names = new Set([...important.map(({ name }) => name).filter((name) => !RARE.includes(name)), ...added]);
   const shown = [...names].filter((name) => !FIXED.includes(name));
   const others = definitions.map(({ name }) => name).filter((name) => !names.has(name) && !FIXED.includes(name));
-  const add = ({ currentTarget }) => {
+  const add = (/** @type {FieldEvent} */ { currentTarget }) => {
     setAdded([...added, currentTarget.value]);
     currentTarget.value = "";
   };
@@ -102,12 +99,10 @@ function PluginFields({ cluster, settings, plugins, set }) {
 }
 
 /**
- * Other props go to `ChangeDialog`.
- * @param {object} props
- * @param {string} props.cluster
- * @param {Settings} props.initial Without a name, the dialog creates a connector.
- * @param {(settings: Settings) => object} props.change
- * @param {import("../../lib/preact.js").Children} [props.children]
+ * Without a name in `initial`, the dialog creates a connector. Other props go to `ChangeDialog`.
+ * @template {"create-connector" | "edit-connector"} Name
+ * @param {{name: Name, cluster: string, initial: Settings, change: (settings: Settings) => Api.Change<Name>}
+ *   & Omit<Parameters<typeof ChangeDialog<Name>>[0], "name" | "change">} props
  */
 function Editor({ cluster, initial, change, children, ...rest }) {
   const [settings, setSettings] = useState(initial);
@@ -125,11 +120,11 @@ function Editor({ cluster, initial, change, children, ...rest }) {
       throw new Error(problem || "Validate the settings to see what will change.");
     return change(current);
   };
-  const set = (name, value) => {
+  const set = (/** @type {string} */ name, /** @type {string} */ value) => {
     const { [name]: _, ...others } = settings;
     setSettings(value ? { ...settings, [name]: value } : others);
   };
-  const setMode = (mode) => {
+  const setMode = (/** @type {string} */ mode) => {
     if (!current) return;
     setSettings(current);
     setText(mode === "json" ? JSON.stringify(current, null, 2) : null);
@@ -139,7 +134,10 @@ function Editor({ cluster, initial, change, children, ...rest }) {
     value,
     label: value ? simpleName(value) : "Choose…",
   }));
-  const input = (name) => ({ value: settings[name] ?? "", onInput: (event) => set(name, event.currentTarget.value) });
+  const input = (/** @type {string} */ name) => ({
+    value: settings[name] ?? "",
+    onInput: (/** @type {FieldEvent} */ event) => set(name, event.currentTarget.value),
+  });
   const form = html`
     ${error && html`<${Notice} tone="bad">${error.message}<//>`}
     ${
@@ -154,9 +152,9 @@ function Editor({ cluster, initial, change, children, ...rest }) {
       html`<${PluginFields} key=${settings[CLASS]} cluster=${cluster} settings=${settings} plugins=${plugins}
         set=${set} />`
     }`;
-  const validate = ({ currentTarget }) => {
+  const validate = (/** @type {ClickEvent} */ { currentTarget }) => {
     setValidated(snapshot);
-    currentTarget.form.querySelector(".preview").scrollIntoView();
+    currentTarget.form?.querySelector(".preview")?.scrollIntoView();
   };
   return html`<${ChangeDialog} ...${rest} change=${draft}
     action=${html`<${Button} icon="check" denied=${problem} onClick=${validate}>Validate<//>`}>
@@ -187,11 +185,11 @@ export function CreateConnector({ clusters }) {
   <//>`;
 }
 
-/** @param {{connector: import("./summary.js").Connector, settings: Settings}} props */
+/** @param {{connector: Api.ConnectorSummary, settings: Settings}} props */
 export function EditConnector({ connector: { cluster, name }, settings }) {
   // The screen keeps polling. A setting that another user changes meanwhile must not be sent back.
   const [initial] = useState(settings);
-  const change = (next) => {
+  const change = (/** @type {Settings} */ next) => {
     const changed = Object.keys({ ...initial, ...next }).filter((key) => initial[key] !== next[key]);
     return { cluster, connector: name, settings: Object.fromEntries(changed.map((key) => [key, next[key] ?? null])) };
   };

@@ -1,4 +1,3 @@
-// @ts-check
 /** The committed offsets of a connector. */
 
 import { html } from "../../lib/preact.js";
@@ -8,30 +7,21 @@ import { Filter, localPage, Table, useList } from "../../ui/table.js";
 import { Integer } from "../../ui/value.js";
 import { EditOffset, Operate } from "./changes.js";
 
-/**
- * @typedef {object} Offset
- * @property {string} partition JSON text.
- * @property {string} offset JSON text.
- * @property {{topic: string, partition: number, offset: string | null, lag: string | null} | null} sink
- */
-
-/** @typedef {import("../../ui/table.js").Column<any>} Column */
-
 /** Links to the next record that the sink reads. */
-function nextRecord({ sink: { topic, partition, offset, lag } }) {
+function nextRecord(/** @type {Api.SinkPosition} */ { topic, partition, offset, lag }) {
   const value = html`<${Integer} value=${offset} />`;
   if (offset === null || lag === "0") return value;
   return html`<a href=${href(["topics", topic, "records"], { partition, offset })}>${value}</a>`;
 }
 
-/** @type {Column[]} */
+/** @type {Column<Api.OffsetView>[]} */
 const SINK_COLUMNS = [
   { label: "Topic", cell: ({ sink }) => sink && html`<a href=${href(["topics", sink.topic])}>${sink.topic}</a>` },
   { label: "Partition", isNumeric: true, cell: ({ sink }) => sink?.partition },
-  { label: "Offset", isNumeric: true, cell: (row) => row.sink && nextRecord(row) },
+  { label: "Offset", isNumeric: true, cell: ({ sink }) => sink && nextRecord(sink) },
   { label: "Lag", isNumeric: true, cell: ({ sink }) => html`<${Integer} value=${sink?.lag} />` },
 ];
-/** @type {Column[]} */
+/** @type {Column<Api.OffsetView>[]} */
 const SOURCE_COLUMNS = [
   { label: "Source partition", cell: ({ partition }) => html`<code>${partition}</code>` },
   { label: "Offset", isWide: true, cell: ({ offset }) => html`<code>${offset}</code>` },
@@ -42,7 +32,8 @@ export default function Offsets({ connector, instances, offsets, operate_denied 
   const list = useList();
   const isStopped = instances[0]?.state === "stopped";
   const denied = operate_denied ?? (isStopped ? null : "Stop the connector before you change its offsets.");
-  const edit = (row) => html`<${EditOffset} connector=${connector} row=${row} denied=${denied} />`;
+  const edit = (/** @type {Api.OffsetView} */ row) =>
+    html`<${EditOffset} connector=${connector} row=${row} denied=${denied} />`;
   const columns = [
     ...(connector.type === "sink" ? SINK_COLUMNS : SOURCE_COLUMNS),
     { label: "Actions", isAction: true, cell: edit },

@@ -1,4 +1,3 @@
-// @ts-check
 /** The settings of a connector. */
 
 import { html } from "../../lib/preact.js";
@@ -9,7 +8,7 @@ import { SettingValue } from "../../ui/value.js";
 import { EditConnector } from "./editor.js";
 import { MASK } from "./summary.js";
 
-/** @type {import("../../ui/table.js").Column<[string, string]>[]} */
+/** @type {Column<[string, string]>[]} */
 const COLUMNS = [
   { label: "Setting", cell: ([name]) => html`<code>${name}</code>` },
   { label: "Value", isWide: true, cell: ([name, value]) => html`<${SettingValue} name=${name} value=${value} />` },

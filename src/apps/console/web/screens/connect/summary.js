@@ -1,31 +1,14 @@
-// @ts-check
-/** Types and cells that the list of connectors and the screen of a connector share. */
+/** Cells that the list of connectors and the screen of a connector share. */
 
 import { integer } from "../../lib/format.js";
 import { html } from "../../lib/preact.js";
 import { href } from "../../lib/route.js";
 import { Badge, Status } from "../../ui/value.js";
 
-/**
- * @typedef {object} Connector
- * @property {string} cluster
- * @property {string} name
- * @property {"source" | "sink" | "unknown"} type
- * @property {string | null} class
- * @property {string} state "failed" if any task has failed.
- * @property {number} tasks
- * @property {number} running_tasks
- * @property {number} failed_tasks
- * @property {string | null} failure The root cause in one line.
- * @property {string[]} topics
- * @property {number} hidden_topics Number of topics that the user may not describe.
- * @property {string | null} consumer_group
- * @property {string | null} dead_letter_topic
- */
-
 /** The node's replacement for secrets and for the names of hidden topics. */
 export const MASK = "********";
 
+/** @type {Lookup<Api.ConnectorState, Tone>} */
 const TONES = { failed: "bad", unassigned: "warn", restarting: "info" };
 
 export const capitalized = (/** @type {string} */ text) => text.charAt(0).toUpperCase() + text.slice(1);
@@ -33,13 +16,13 @@ export const capitalized = (/** @type {string} */ text) => text.charAt(0).toUppe
 /** Removes the package from the name of a Java class. */
 export const simpleName = (/** @type {string} */ name) => name.slice(name.lastIndexOf(".") + 1);
 
-/** @param {{state: string}} props */
+/** @param {{state: Api.ConnectorState}} props */
 export const State = ({ state }) =>
   state === "running"
     ? html`<${Status} tone="good">Running<//>`
     : html`<${Badge} tone=${TONES[state]}>${capitalized(state)}<//>`;
 
-/** @param {{connector: Connector, max?: number}} props */
+/** @param {{connector: Api.ConnectorSummary, max?: number}} props */
 export function Topics({ connector: { topics, hidden_topics: hidden }, max = Infinity }) {
   const more = topics.length - max;
   const parts = [

@@ -1,4 +1,3 @@
-// @ts-check
 /** The tasks of a connector, and the connector instance that starts them. */
 
 import { html } from "../../lib/preact.js";
@@ -10,7 +9,7 @@ import { State } from "./summary.js";
 
 /** @param {import("../connector.js").TabProps} props */
 export default function Tasks({ connector, instances, operate_denied: denied }) {
-  /** @type {import("../../ui/table.js").Column<import("../connector.js").Instance>[]} */
+  /** @type {Column<Api.InstanceView>[]} */
   const columns = [
     {
       label: "Instance",

@@ -1,4 +1,3 @@
-// @ts-check
 /** The dialogs that change groups. */
 
 import { parseTime, plural } from "../../lib/format.js";
@@ -8,7 +7,7 @@ import { ChangeDialog } from "../../ui/change.js";
 import { Notice } from "../../ui/feedback.js";
 import { Field, IntegerField, Select, TimeField } from "../../ui/form.js";
 
-/** @typedef {{group: import("./summary.js").GroupSummary}} Props */
+/** @typedef {{group: Api.GroupSummary}} Props */
 
 const POSITIONS = [
   { value: "time", label: "A time" },
@@ -23,11 +22,13 @@ export function ResetOffsets({ group }) {
   const [mode, setMode] = useState("time");
   const [topic, setTopic] = useState(group.topics.length === 1 ? group.topics[0] : "");
   const topics = [{ value: "", label: "All" }, ...group.topics.map((name) => ({ value: name, label: name }))];
-  const change = ({ partition, time, offset, shift }) => ({
+  const change = (/** @type {Fields} */ { partition, time, offset, shift }) => ({
     group: group.name,
     topic: topic || null,
     partition: partition ? Number(partition) : null,
-    to: { time: { time_ms: parseTime(time) }, offset: { offset }, shift: { shift } }[mode] ?? mode,
+    to:
+      { time: { time_ms: parseTime(time) }, offset: { offset }, shift: { shift } }[mode] ??
+      /** @type {"start" | "end"} */ (mode),
   });
   const value = {
     time: html`<${TimeField} label="Time" name="time" required />`,
@@ -53,7 +54,10 @@ export function ResetOffsets({ group }) {
   <//>`;
 }
 
-/** Returns the id of the `Action` that opens `SkipRecord`. */
+/**
+ * Returns the id of the `Action` that opens `SkipRecord`.
+ * @type {(topic: string, partition: number, offset: string) => string}
+ */
 export const skipAction = (topic, partition, offset) => `skip:${topic}:${partition}:${offset}`;
 
 /**

@@ -1,5 +1,4 @@
-// @ts-check
-/** Types, cells and the table that all screens with groups share. */
+/** Cells and the table that all screens with groups share. */
 
 import { compact, duration, integer, plural, rate } from "../../lib/format.js";
 import { html } from "../../lib/preact.js";
@@ -7,34 +6,9 @@ import { href } from "../../lib/route.js";
 import { Table } from "../../ui/table.js";
 import { Badge, Count, Duration, Sparkline, Status, Unknown } from "../../ui/value.js";
 
-/**
- * A verdict with its evidence. `docs/console-api.md` lists the further fields of each verdict.
- * @typedef {{verdict: string, explanation: string, known_lag: string | null, unknown_partitions: number,
- *   trend: Trend | null, catch_up_ms: string | null} & Record<string, any>} Diagnosis
- * @typedef {{written_per_second: number, read_per_second: number, lag_change_per_second: number}} Trend
- */
+/** @typedef {{group: Api.GroupSummary}} Props */
 
-/**
- * @typedef {object} GroupSummary
- * @property {string} name
- * @property {"classic" | "consumer" | "share" | "streams"} type
- * @property {string} protocol
- * @property {string} state
- * @property {number | null} members
- * @property {string[]} topics
- * @property {string | null} lag
- * @property {string | null} time_lag_ms
- * @property {string | null} expires_in_ms
- * @property {boolean} has_size_limit Whether `retention.bytes` can delete unread records before `expires_in_ms`.
- * @property {string | null} deleted
- * @property {string[]} recent_lags
- * @property {Diagnosis | null} diagnosis
- * @property {string | null} error Why the group has no diagnosis.
- */
-
-/** @typedef {{group: GroupSummary}} Props */
-
-/** @type {Record<string, {label: string, tone?: import("../../ui/value.js").Tone}>} */
+/** @type {Record<Api.Diagnosis["verdict"], {label: string, tone?: Tone}>} */
 export const VERDICTS = {
   stuck: { label: "Stuck", tone: "bad" },
   blocked: { label: "Blocked", tone: "bad" },
@@ -53,12 +27,12 @@ export const VERDICTS = {
 const EXPIRY_WARNING_MS = 864e5;
 const TOPICS_SHOWN_MAX = 2;
 
-export const verdictOf = (/** @type {GroupSummary} */ group) => VERDICTS[group.diagnosis?.verdict ?? "unknown"];
+export const verdictOf = (/** @type {Api.GroupSummary} */ group) => VERDICTS[group.diagnosis?.verdict ?? "unknown"];
 
 /** Returns false for a group without offsets and assignments, such as that of Kafka Connect's workers. */
-export const hasTopics = (/** @type {GroupSummary} */ group) => group.topics.length > 0 || group.error !== null;
+export const hasTopics = (/** @type {Api.GroupSummary} */ group) => group.topics.length > 0 || group.error !== null;
 
-export const expiresSoon = (/** @type {GroupSummary} */ { deleted, expires_in_ms: inMs }) =>
+export const expiresSoon = (/** @type {Api.GroupSummary} */ { deleted, expires_in_ms: inMs }) =>
   Number(deleted) > 0 || (inMs !== null && Number(inMs) < EXPIRY_WARNING_MS);
 
 /** A value that does not exist, as opposed to one that is unknown. */
@@ -94,7 +68,7 @@ export function LagChange({ group }) {
 }
 
 /** Returns the time to catch up or the effect of retention, whichever matters. */
-function outlook(/** @type {GroupSummary} */ group) {
+function outlook(/** @type {Api.GroupSummary} */ group) {
   const { deleted, expires_in_ms: inMs, diagnosis } = group;
   if (Number(deleted) > 0) return html`<${Badge} tone="bad">${compact(deleted ?? 0)} lost to retention<//>`;
   if (diagnosis?.verdict === "current") return html`<${Absent} />`;
@@ -105,7 +79,7 @@ function outlook(/** @type {GroupSummary} */ group) {
   return text ? html`<span class="soft">${text}</span>` : html`<${Absent} />`;
 }
 
-function name(/** @type {GroupSummary} */ group) {
+function name(/** @type {Api.GroupSummary} */ group) {
   const others = group.topics.length - TOPICS_SHOWN_MAX;
   const topics =
     group.topics.slice(0, TOPICS_SHOWN_MAX).join(", ") + (others > 0 ? ` and ${plural(others, "other")}` : "");
@@ -114,7 +88,7 @@ function name(/** @type {GroupSummary} */ group) {
     <small>${[type, group.error ?? topics].filter(Boolean).join(" · ")}</small>`;
 }
 
-function trend(/** @type {GroupSummary} */ group) {
+function trend(/** @type {Api.GroupSummary} */ group) {
   const { tone } = verdictOf(group);
   const isDrawn = group.recent_lags.length > 1 && group.diagnosis?.verdict !== "current";
   return html`<span class="trend">${
@@ -122,10 +96,11 @@ function trend(/** @type {GroupSummary} */ group) {
   }<span><${LagChange} group=${group} /></span></span>`;
 }
 
-const withTopics = (cell) => (/** @type {GroupSummary} */ group) =>
-  hasTopics(group) ? cell(group) : html`<${Absent} />`;
+const withTopics =
+  (/** @type {(group: Api.GroupSummary) => Children} */ cell) => (/** @type {Api.GroupSummary} */ group) =>
+    hasTopics(group) ? cell(group) : html`<${Absent} />`;
 
-/** @type {import("../../ui/table.js").Column<GroupSummary>[]} */
+/** @type {Column<Api.GroupSummary>[]} */
 const COLUMNS = [
   { label: "Group", sort: "name", cell: name },
   { label: "Verdict", sort: "verdict", isBesideName: true, cell: (group) => html`<${Verdict} group=${group} />` },
@@ -144,10 +119,10 @@ const COLUMNS = [
 
 /**
  * @param {object} props
- * @param {import("../../ui/table.js").List} props.list
- * @param {import("../../lib/api.js").Page<GroupSummary>} props.page
+ * @param {List} props.list
+ * @param {import("../../lib/api.js").Page<Api.GroupSummary>} props.page
  * @param {boolean} props.isLoading
- * @param {import("../../lib/preact.js").Children} props.empty
+ * @param {Children} props.empty
  */
 export const GroupTable = (props) =>
   html`<${Table} caption="Groups" columns=${COLUMNS} rowKey=${(group) => group.name} ...${props} />`;

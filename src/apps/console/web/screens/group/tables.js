@@ -1,4 +1,3 @@
-// @ts-check
 /** The partitions, members and rebalances of a group. */
 
 import { duration, integer, ratio } from "../../lib/format.js";
@@ -12,45 +11,26 @@ import { skipAction } from "./changes.js";
 import { Absent, TimeLag } from "./summary.js";
 
 /** @typedef {import("../group.js").Details} Details */
-/** @typedef {{id: string, instance_id: string | null, client_id: string, host: string, partitions: number}} Member */
-
-/**
- * @typedef {object} Partition
- * @property {string} topic
- * @property {number} partition
- * @property {string | null} offset
- * @property {string | null} end
- * @property {string | null} lag
- * @property {string | null} lag_error
- * @property {string | null} member
- * @property {string | null} time_lag_ms
- * @property {string | null} time_lag_error
- * @property {string | null} first_unread
- * @property {{in_ms: string} | "no_time_limit" | null} expiry
- * @property {string | null} expiry_error
- * @property {{first_offset: string} | null} open_transaction
- * @property {string | null} stalled_ms
- */
 
 const ROWS_MAX = 25;
 /** Shorter pauses between two commits are normal. */
 const STALLED_MS = 30_000;
 
-const big = (value) => (value === null ? null : BigInt(value));
-const isStalled = (/** @type {Partition} */ row) => Number(row.stalled_ms) >= STALLED_MS;
-const keyOf = (/** @type {Partition} */ row) => `${row.topic}-${row.partition}`;
+const big = (/** @type {string | null} */ value) => (value === null ? null : BigInt(value));
+const isStalled = (/** @type {Api.PartitionView} */ row) => Number(row.stalled_ms) >= STALLED_MS;
+const keyOf = (/** @type {Api.PartitionView} */ row) => `${row.topic}-${row.partition}`;
 
 /** @type {(topic: string, partition: number, offset: string) => string} */
 export const recordLink = (topic, partition, offset) => href(["topics", topic, "records"], { partition, offset });
 
-function partitionName(/** @type {Partition} */ row, /** @type {boolean} */ isProblem) {
+function partitionName(/** @type {Api.PartitionView} */ row, /** @type {boolean} */ isProblem) {
   const stall = isStalled(row) && `No commit progress for ${duration(row.stalled_ms ?? 0)}`;
   return html`<a href=${href(["topics", row.topic])}>${keyOf(row)}</a>
     ${isProblem && html`${" "}<${Badge} tone="bad">${row.open_transaction ? "Blocked" : "Stuck"}<//>`}
     ${stall && html`<small>${stall}</small>`}`;
 }
 
-function nextRecord(/** @type {Partition} */ row) {
+function nextRecord(/** @type {Api.PartitionView} */ row) {
   const offset = row.first_unread ?? row.offset;
   if (offset === null) return html`<span class="soft">no commit</span>`;
   if (row.lag === "0") return html`<${Integer} value=${offset} />`;
@@ -63,18 +43,19 @@ export function Partitions({ group, partitions, members, denied }) {
   // The order by lag would change with each commit of a current group.
   const isBehind = !["current", "unknown"].includes(group.diagnosis.verdict);
   const list = useList({ sort: isBehind ? "lag" : "partition", order: isBehind ? "desc" : "asc", limit: ROWS_MAX });
-  const isProblem = (row) => isStalled(row) && ["stuck", "blocked"].includes(group.diagnosis.verdict);
+  const isProblem = (/** @type {Api.PartitionView} */ row) =>
+    isStalled(row) && ["stuck", "blocked"].includes(group.diagnosis.verdict);
   const largest = partitions.map(({ lag }) => big(lag) ?? 0n).reduce((a, b) => (a > b ? a : b), 0n);
   const byId = new Map(members.map((member) => [member.id, member]));
-  const memberName = (/** @type {Partition} */ row) => byId.get(row.member ?? "")?.client_id ?? null;
-  const lag = (/** @type {Partition} */ row) =>
+  const memberName = (/** @type {Api.PartitionView} */ row) => byId.get(row.member ?? "")?.client_id ?? null;
+  const lag = (/** @type {Api.PartitionView} */ row) =>
     html`<${Bar} ratio=${row.lag === null ? null : ratio(row.lag, largest)} tone=${isProblem(row) ? "bad" : undefined}>
       ${row.lag === null ? html`<${Unknown} reason=${row.lag_error} />` : html`<${Count} value=${row.lag} />`}<//>`;
-  const skip = (/** @type {Partition} */ row) =>
+  const skip = (/** @type {Api.PartitionView} */ row) =>
     row.first_unread !== null &&
     html`<${Action} id=${skipAction(row.topic, row.partition, row.first_unread)} kind="quiet" icon="skip"
       label="Skip the next record of ${keyOf(row)}" denied=${denied} />`;
-  /** @type {import("../../ui/table.js").Column<Partition>[]} */
+  /** @type {Column<Api.PartitionView>[]} */
   const columns = [
     {
       label: "Partition",
@@ -111,17 +92,17 @@ export function Partitions({ group, partitions, members, denied }) {
 export function Members({ members, tasks }) {
   const list = useList({ sort: "client", prefix: "members_", limit: ROWS_MAX });
   if (members.length === 0) return null;
-  const client = (/** @type {Member} */ { id, instance_id: instance, client_id: clientId }) =>
+  const client = (/** @type {Api.MemberView} */ { id, instance_id: instance, client_id: clientId }) =>
     html`<a href=${href(["clients"], { client_id: clientId })}>${clientId || "(no client id)"}</a>
       <small>${instance === null ? id : `Static member ${instance}`}</small>`;
-  const taskIds = (/** @type {Member} */ member, /** @type {boolean} */ isActive) => {
+  const taskIds = (/** @type {Api.MemberView} */ member, /** @type {boolean} */ isActive) => {
     const own = (tasks ?? []).filter((one) => one.member === member.id && (one.role === "active") === isActive);
     const ids = own.flatMap(({ subtopology, partitions }) => partitions.map((index) => `${subtopology}_${index}`));
     return ids.length
       ? html`<span class="chips">${ids.map((id) => html`<span class="chip">${id}</span>`)}</span>`
       : html`<${Absent} />`;
   };
-  /** @type {import("../../ui/table.js").Column<Member>[]} */
+  /** @type {Column<Api.MemberView>[]} */
   const columns = [
     { label: "Client", sort: "client", value: (member) => member.client_id, cell: client },
     { label: "Host", cell: (member) => member.host },
@@ -140,6 +121,7 @@ export function Members({ members, tasks }) {
 /** @param {Details} props */
 export function Rebalances({ rebalances }) {
   if (rebalances.length === 0) return null;
+  /** @type {Column<Api.Rebalance>[]} */
   const columns = [
     { label: "Time", cell: (row) => html`<${Time} ms=${row.time_ms} />` },
     { label: "Reason", isWide: true, cell: (row) => row.reason },

@@ -1,4 +1,3 @@
-// @ts-check
 /** The graph around one topic, and the same flows as a table. Nodes are links; the edges between them are SVG. */
 
 import { plural } from "../../lib/format.js";
@@ -15,13 +14,14 @@ import { Since } from "./unused.js";
 
 await stylesheet(import.meta.resolve("./graph.css"));
 
-/** @typedef {{kind: string, name: string, owner: string | null, column: number}} Node */
-
 /** Height of a node with the space below it. `graph.css` has the same value. */
 const ROW_PX = 58;
 const STEPS = ["1", "2", "4"].map((value) => ({ value, label: plural(value, "step") }));
 
-/** Icon, description and link of each kind of node. */
+/**
+ * Icon, description and link of each kind of node.
+ * @type {Record<Api.NodeKind, [IconName, string, (node: Api.PlacedNode) => string]>}
+ */
 const KINDS = {
   topic: ["topic", "Topic", ({ name }) => href(["lineage"], { topic: name })],
   application: ["client", "Application", ({ name, owner }) => href(["clients"], { principal: owner, client_id: name })],
@@ -34,23 +34,25 @@ const KINDS = {
   group: ["group", "Group", ({ name }) => href(["groups", name])],
   principal: ["user", "Unused permission", ({ name }) => href(["access", "acls"], { principal: name })],
 };
+/** @type {Lookup<Api.Evidence, string>} */
 const EVIDENCE = { requests: "requests", topology: "Streams topology", connect: "Kafka Connect", acl: "unused ACL" };
 
-const link = (/** @type {Node} */ node) =>
+const link = (/** @type {Api.PlacedNode} */ node) =>
   node.column === 0 ? href(["topics", node.name]) : KINDS[node.kind][2](node);
-const describe = ({ kind, owner }) => (kind === "application" && owner) || KINDS[kind][1];
+const describe = (/** @type {Api.PlacedNode} */ { kind, owner }) => (kind === "application" && owner) || KINDS[kind][1];
 
-function heading(column) {
+function heading(/** @type {number} */ column) {
   if (Math.abs(column) === 1) return column < 0 ? "Writers" : "Readers";
   return column === 0 ? "Topic" : `${column < 0 ? "Upstream" : "Downstream"} ${column % 2 ? "applications" : "topics"}`;
 }
 
+/** @param {{edges: Api.Edge[], nodes: Api.PlacedNode[], heightPx: number, centreOf: (node: Api.PlacedNode) => number, active?: Api.PlacedNode}} props */
 function Edges({ edges, nodes, heightPx, centreOf, active }) {
-  const path = ({ from, to, evidence, bytes_per_second: rate }) => {
+  const path = (/** @type {Api.Edge} */ { from, to, evidence, bytes_per_second: rate }) => {
     const [start, end] = [centreOf(nodes[from]), centreOf(nodes[to])];
     const state = classes(
       evidence.includes("acl") && "unused",
-      rate > 0 && "flowing",
+      Number(rate) > 0 && "flowing",
       active && active !== nodes[from] && active !== nodes[to] && "dimmed",
     );
     return html`<path class=${state} d="M0 ${start}C50 ${start} 50 ${end} 100 ${end}"
@@ -60,24 +62,25 @@ function Edges({ edges, nodes, heightPx, centreOf, active }) {
     ${edges.map(path)}</svg>`;
 }
 
-/** @param {{nodes: Node[], edges: any[]}} props */
+/** @param {{nodes: Api.PlacedNode[], edges: Api.Edge[]}} props */
 function Graph({ nodes, edges }) {
   const [activeIndex, setActive] = useState(-1);
   const numbers = [...new Set(nodes.map((node) => node.column))].sort((a, b) => a - b);
   const columns = new Map(numbers.map((number) => [number, nodes.filter((node) => node.column === number)]));
   const heightPx = ROW_PX * Math.max(...[...columns.values()].map((column) => column.length));
   // Short columns are centred, but stay within the first screen of a tall graph.
-  const topOf = (column) => Math.max(0, (Math.min(heightPx, 8 * ROW_PX) - column.length * ROW_PX) / 2);
-  const centreOf = (node) => {
+  const topOf = (/** @type {Api.PlacedNode[]} */ column) =>
+    Math.max(0, (Math.min(heightPx, 8 * ROW_PX) - column.length * ROW_PX) / 2);
+  const centreOf = (/** @type {Api.PlacedNode} */ node) => {
     const column = columns.get(node.column) ?? [];
     return topOf(column) + (column.indexOf(node) + 0.5) * ROW_PX;
   };
-  const box = (/** @type {Node} */ node) => {
+  const box = (/** @type {Api.PlacedNode} */ node) => {
     const [enter, leave] = [() => setActive(nodes.indexOf(node)), () => setActive(-1)];
     const inbound = edges.filter(({ to }) => nodes[to] === node);
     const arrow = classes(
       inbound.length > 0 && "target",
-      inbound.some((edge) => edge.bytes_per_second > 0) && "flowing",
+      inbound.some((edge) => Number(edge.bytes_per_second) > 0) && "flowing",
     );
     return html`<li><a class=${classes("node", `is-${node.kind}`, node.column === 0 && "centre", arrow)}
       href=${link(node)} title=${node.name} onPointerEnter=${enter} onPointerLeave=${leave} onFocus=${enter} onBlur=${leave}>
@@ -100,15 +103,17 @@ function Graph({ nodes, edges }) {
   </figure>`;
 }
 
+/** @param {{nodes: Api.PlacedNode[], edges: Api.Edge[]}} props */
 function Flows({ nodes, edges }) {
   const list = useList({ limit: 25 });
-  const end = (node) => html`<a href=${link(node)}>${clientName(node.name)}</a><small>${describe(node)}</small>`;
-  const evidence = ({ evidence, groups }) =>
+  const end = (/** @type {Api.PlacedNode} */ node) =>
+    html`<a href=${link(node)}>${clientName(node.name)}</a><small>${describe(node)}</small>`;
+  const evidence = (/** @type {Api.Edge} */ { evidence, groups }) =>
     commas([
       ...evidence.filter((source) => source in EVIDENCE).map((source) => EVIDENCE[source]),
       ...groups.map((group) => html`group <a href=${href(["groups", group])}>${group}</a>`),
     ]);
-  /** @type {import("../../ui/table.js").Column<any>[]} */
+  /** @type {Column<Api.Edge>[]} */
   const columns = [
     { label: "From", cell: ({ from }) => end(nodes[from]) },
     { label: "To", cell: ({ to }) => end(nodes[to]) },
@@ -132,11 +137,11 @@ function TopicChooser() {
   const [id, [text, setText]] = [useId(), useState("")];
   const { data } = useApi("search", { q: useDebounced(text, 200) });
   const names = (data?.items ?? []).filter(({ kind }) => kind === "topic").map(({ name }) => name);
-  const open = (topic) => {
+  const open = (/** @type {string} */ topic) => {
     setText("");
     setQuery({ topic, offset: null }, { push: true });
   };
-  const input = ({ currentTarget: { value }, inputType }) => {
+  const input = (/** @type {FieldEvent} */ { currentTarget: { value }, inputType }) => {
     const isChosen = !inputType || inputType === "insertReplacementText";
     return isChosen && names.includes(value) ? open(value) : setText(value);
   };
@@ -149,6 +154,7 @@ function TopicChooser() {
   </div>`;
 }
 
+/** @param {Api.TopicGraph} props */
 function Result({ nodes, edges, omitted }) {
   if (edges.length === 0) {
     return html`<div class="table"><${Empty} icon="lineage"

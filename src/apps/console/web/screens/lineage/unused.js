@@ -1,4 +1,3 @@
-// @ts-check
 /** The lists of topics without readers, of topics without writers, and of unused ACLs. */
 
 import { integer } from "../../lib/format.js";
@@ -10,25 +9,37 @@ import { Filter, Table, useList } from "../../ui/table.js";
 import { Badge, Time } from "../../ui/value.js";
 import { Ago, None, TopicLink } from "../clients/cells.js";
 
+const POLL = { everyMs: 15_000 };
+
 /** @param {{ms: string | null | undefined}} props */
 export const Since = ({ ms }) => ms && html`<small>Requests observed since <${Time} ms=${ms} /></small>`;
 
-function Unused({ path, query = {}, caption, columns, empty }) {
-  const list = useList({ sort: "name" });
-  const resource = useApi(path, { ...list.query, ...query }, { everyMs: 15_000 });
-  const none = ({ omissions }) => html`<${Empty} icon="good" title=${empty}>
+/**
+ * @template {Api.UnusedTopic | Api.UnusedAcl} T
+ * @param {object} props
+ * @param {List} props.list
+ * @param {Resource<Omit<Api.Output<"lineage/acls">, "items"> & {items: T[]}>} props.resource
+ * @param {string} props.caption
+ * @param {Column<T>[]} props.columns
+ * @param {string} props.empty
+ */
+function Unused({ list, resource, caption, columns, empty }) {
+  const none = (/** @type {{omissions: Api.Omission[]}} */ { omissions }) => html`<${Empty} icon="good" title=${empty}>
     ${omissions.length > 0 && html`<p>Topics whose leaders have no client data are not checked.</p>`}<//>`;
   return html`
     <div class="toolbar spread">
       <${Filter} list=${list} label="Filter by name" /><${Since} ms=${resource.data?.since_ms} />
     </div>
     <${Loaded} resource=${resource}>${(page) => html`
-      <${Table} caption=${caption} columns=${columns} rowKey=${(row) => row.name ?? JSON.stringify(row)} list=${list}
+      <${Table} caption=${caption} columns=${columns} rowKey=${(row) => ("name" in row ? row.name : JSON.stringify(row))} list=${list}
         page=${page} isLoading=${resource.isLoading} empty=${none(page)} />`}
     <//>`;
 }
 
-/** `other` is the role that the topics may have: "writers" or "readers". */
+/**
+ * `other` is the role that the topics may have.
+ * @type {(other: "writers" | "readers", label: string) => Column<Api.UnusedTopic>[]}
+ */
 const topicColumns = (other, label) => [
   { label: "Topic", sort: "name", cell: ({ name }) => html`<${TopicLink} topic=${name} />` },
   { label: "Partitions", isNumeric: true, cell: (row) => integer(row.partitions) },
@@ -43,6 +54,7 @@ const topicColumns = (other, label) => [
   { label: "Last request", cell: ({ last_seen_ms: ms }) => (ms ? html`<${Ago} ms=${ms} />` : html`<${None} />`) },
 ];
 
+/** @type {Column<Api.UnusedAcl>[]} */
 const ACL_COLUMNS = [
   {
     label: "Principal",
@@ -60,14 +72,21 @@ const ACL_COLUMNS = [
   { label: "Host", cell: ({ host }) => (host === "*" ? "any" : host) },
 ];
 
+/** @param {{without: "readers" | "writers", columns: Column<Api.UnusedTopic>[]}} props */
+function UnusedTopics({ without, columns }) {
+  const list = useList({ sort: "name" });
+  return html`<${Unused} list=${list} resource=${useApi("lineage/topics", { ...list.query, without }, POLL)}
+    caption="Topics without ${without}" columns=${columns} empty="No topic without ${without}" />`;
+}
+
 export const WithoutReaders = () =>
-  html`<${Unused} path="lineage/topics" query=${{ without: "readers" }} caption="Topics without readers"
-    columns=${topicColumns("writers", "Writers")} empty="No topic without readers" />`;
+  html`<${UnusedTopics} without="readers" columns=${topicColumns("writers", "Writers")} />`;
 
 export const WithoutWriters = () =>
-  html`<${Unused} path="lineage/topics" query=${{ without: "writers" }} caption="Topics without writers"
-    columns=${topicColumns("readers", "Readers")} empty="No topic without writers" />`;
+  html`<${UnusedTopics} without="writers" columns=${topicColumns("readers", "Readers")} />`;
 
-export const UnusedAcls = () =>
-  html`<${Unused} path="lineage/acls" caption="Unused ACLs" columns=${ACL_COLUMNS}
-    empty="No unused ACL for reading or writing" />`;
+export function UnusedAcls() {
+  const list = useList({ sort: "name" });
+  return html`<${Unused} list=${list} resource=${useApi("lineage/acls", list.query, POLL)} caption="Unused ACLs"
+    columns=${ACL_COLUMNS} empty="No unused ACL for reading or writing" />`;
+}

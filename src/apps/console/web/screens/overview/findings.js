@@ -1,10 +1,7 @@
-// @ts-check
 /** Problems of groups, connectors and clients, from the first page of their lists. */
 
 import { compact, plural } from "../../lib/format.js";
 import { href } from "../../lib/route.js";
-
-/** @typedef {import("../../ui/problems.js").Problem} Problem */
 
 /** Maximum number of problems from one list, so that one kind of problem does not push the others off the screen. */
 const SHOWN_MAX = 4;
@@ -13,6 +10,7 @@ const REFUSAL_AGE_MAX_MS = 10 * 60_000;
 /** A single rebalance is normal. */
 const REBALANCES_MIN = 3;
 
+/** @type {Record<string, [Problem["tone"], string]>} */
 const VERDICTS = {
   stuck: ["bad", "is stuck"],
   blocked: ["bad", "is blocked by a transaction"],
@@ -25,6 +23,9 @@ const VERDICTS = {
 /**
  * Replaces the problems beyond the limit with a link to their list.
  * @param {Problem[]} problems
+ * @param {string} title
+ * @param {string} link
+ * @param {string} area
  * @returns {Problem[]}
  */
 function limited(problems, title, link, area) {
@@ -33,15 +34,17 @@ function limited(problems, title, link, area) {
   return [...problems.slice(0, SHOWN_MAX), { tone, title, cause: "The list shows all of them.", href: link, area }];
 }
 
-function isProblem({ diagnosis }) {
-  if (diagnosis?.verdict === "rebalancing") return diagnosis.rebalances?.count >= REBALANCES_MIN;
-  return diagnosis && diagnosis.verdict in VERDICTS;
+function isProblem(/** @type {Api.Diagnosis} */ diagnosis) {
+  if (diagnosis.verdict === "rebalancing") return Number(diagnosis.rebalances?.count) >= REBALANCES_MIN;
+  return diagnosis.verdict in VERDICTS;
 }
 
-const capitalized = (text) => text.replace(/^./, (letter) => letter.toUpperCase()).replace(/([^.])$/, "$1.");
+const capitalized = (/** @type {string} */ text) =>
+  text.replace(/^./, (letter) => letter.toUpperCase()).replace(/([^.])$/, "$1.");
 
-export function groupFindings({ items }) {
-  const problems = items.filter(isProblem).map(({ name, lag, diagnosis }) => {
+export function groupFindings(/** @type {Api.Output<"groups">} */ { items }) {
+  const problems = items.flatMap(({ name, lag, diagnosis }) => {
+    if (!diagnosis || !isProblem(diagnosis)) return [];
     const [tone, state] = VERDICTS[diagnosis.verdict];
     const amount = lag === null ? "" : ` Lag: ${compact(lag)} ${lag === "1" ? "record" : "records"}.`;
     const cause = capitalized(diagnosis.explanation) + amount;
@@ -50,7 +53,8 @@ export function groupFindings({ items }) {
   return limited(problems, "More groups are behind", href(["groups"], { sort: "verdict" }), "Groups");
 }
 
-export function connectorFindings({ items }) {
+export function connectorFindings(/** @type {Api.ConnectorList} */ { items }) {
+  /** @type {Problem[]} */
   const problems = items
     .filter(({ state }) => state.toLowerCase() === "failed")
     .map(({ cluster, name, tasks, failed_tasks: failed, failure }) => ({
@@ -63,7 +67,7 @@ export function connectorFindings({ items }) {
   return limited(problems, "More connectors have failed", href(["connect"]), "Connect");
 }
 
-function refusalCause({ client, cause }) {
+function refusalCause(/** @type {Api.RefusalRow} */ { client, cause }) {
   switch (cause.kind) {
     case "acl": {
       const resource =
@@ -86,17 +90,18 @@ function refusalCause({ client, cause }) {
 }
 
 /** A user with few permissions causes denials by browsing the console. */
-const isBrowsing = ({ cause, client }) => cause.kind === "acl" && client.client_id === "ottla-console";
+const isBrowsing = (/** @type {Api.RefusalRow} */ { cause, client }) =>
+  cause.kind === "acl" && client.client_id === "ottla-console";
 
 /** Reports the latest refusal of each client. A quota only delays requests, so it is no problem by itself. */
-export function refusalFindings({ items }) {
+export function refusalFindings(/** @type {Api.Output<"refusals">} */ { items }) {
   const current = items
     .filter((row) => row.cause.kind !== "quota" && !isBrowsing(row))
     .filter((row) => !row.is_allowed_now && Date.now() - Number(row.last_ms) < REFUSAL_AGE_MAX_MS);
-  const nameOf = ({ client }) => client.client_id || client.principal || client.host;
+  const nameOf = (/** @type {Api.RefusalRow} */ { client }) => client.client_id || client.principal || client.host;
   const names = [...new Set(current.map(nameOf))].sort();
   const problems = names.map((name) => {
-    const row = current.find((row) => nameOf(row) === name);
+    const [row] = current.filter((row) => nameOf(row) === name);
     return {
       tone: /** @type {const} */ ("warn"),
       title: name === row.client.host ? `A client at ${name} is refused` : `Client ${name} is refused`,

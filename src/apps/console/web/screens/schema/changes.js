@@ -1,4 +1,3 @@
-// @ts-check
 /** The dialogs that change subjects. */
 
 import { html } from "../../lib/preact.js";
@@ -7,10 +6,8 @@ import { ChangeDialog } from "../../ui/change.js";
 import { Field, Select, TextArea } from "../../ui/form.js";
 import { formatted, levelName, LEVELS, TYPES } from "./version.js";
 
-/** @typedef {import("./version.js").Version} Version */
-
 /** Parses lines of `NAME=SUBJECT@VERSION`. */
-function parseReferences(text) {
+function parseReferences(/** @type {string} */ text) {
   const lines = text.split("\n").filter((line) => line.trim());
   return lines.map((line) => {
     const [, name, subject, version] = /^([^=]+)=(.+)@(\d{1,9})$/.exec(line.trim()) ?? [];
@@ -19,11 +16,11 @@ function parseReferences(text) {
   });
 }
 
-/** @param {{subject?: string, base?: Version}} props `base` is the version from which the text starts. */
+/** @param {{subject?: string, base?: Api.SubjectDetails}} props `base` is the version from which the text starts. */
 export function RegisterSchema({ subject = "", base }) {
   const text = base ? formatted(base.schema) : "";
   const references = base?.references.map((used) => `${used.name}=${used.subject ?? ""}@${used.version}`).join("\n");
-  const change = (fields) => {
+  const change = (/** @type {Fields} */ fields) => {
     const schema = fields.schema.replaceAll("\r\n", "\n");
     if (schema === text && fields.references === references) throw new Error("Edit the schema to check it.");
     return {
@@ -50,13 +47,14 @@ export function RegisterSchema({ subject = "", base }) {
   <//>`;
 }
 
-/** @param {{subject: string, selected: Version}} props */
+/** @param {{subject: string, selected: Api.SubjectDetails}} props */
 export function DeleteSchema({ subject, selected: { version, versions } }) {
   const options = [
     ...(versions.length > 1 ? [{ value: String(version), label: `Version ${version}` }] : []),
     { value: "", label: "The subject with all versions" },
   ];
-  const leave = (change) => navigate(href(change.version ? ["schemas", subject] : ["schemas"]), { replace: true });
+  const leave = (/** @type {Api.Change<"delete-schema">} */ change) =>
+    navigate(href(change.version ? ["schemas", subject] : ["schemas"]), { replace: true });
   return html`<${ChangeDialog} name="delete-schema" title="Delete schema" onApplied=${leave}
     change=${(fields) => ({ subject, version: fields.version ? Number(fields.version) : null })}
     done=${({ version }) => `Deleted ${version ? `version ${version} of` : "subject"} ${subject}.`}>
@@ -70,7 +68,10 @@ export function DeleteSchema({ subject, selected: { version, versions } }) {
  * @param {string | null} props.current Its own level, or `null` if it has none.
  */
 export function SetCompatibility({ subject, current }) {
-  const levels = Object.entries(LEVELS).map(([value, meaning]) => ({ value, label: `${levelName(value)}: ${meaning}` }));
+  const levels = Object.entries(LEVELS).map(([value, meaning]) => ({
+    value,
+    label: `${levelName(value)}: ${meaning}`,
+  }));
   const options = subject ? [{ value: "", label: "Default of the registry" }, ...levels] : levels;
   const name = subject ? "compatibility level" : "default compatibility level";
   return html`<${ChangeDialog} name="set-schema-compatibility" title="Set the ${name}" submit="Apply"

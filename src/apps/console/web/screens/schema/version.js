@@ -1,5 +1,4 @@
-// @ts-check
-/** Types and parts that the screens with schemas share. */
+/** Parts that the screens with schemas share. */
 
 import { parseJson } from "../../lib/json.js";
 import { html } from "../../lib/preact.js";
@@ -7,25 +6,15 @@ import { href } from "../../lib/route.js";
 import { Command } from "../../ui/button.js";
 import { Empty } from "../../ui/feedback.js";
 
-/**
- * A version of a subject.
- * @typedef {object} Version
- * @property {number} version
- * @property {number} id
- * @property {string} type
- * @property {string} schema
- * @property {{name: string, subject: string | null, version: number}[]} references
- * @property {string | null} topic
- * @property {number[]} versions
- * @property {{level: string | null, is_default: boolean}} compatibility
- * @property {string | null} change_denied
- */
-
+/** @type {Record<string, string>} */
 export const TYPES = { AVRO: "Avro", PROTOBUF: "Protobuf", JSON: "JSON Schema" };
 
 export const typeName = (/** @type {string} */ type) => (Object.hasOwn(TYPES, type) ? TYPES[type] : type);
 
-/** The meaning of each compatibility level. */
+/**
+ * The meaning of each compatibility level.
+ * @type {Record<string, string>}
+ */
 export const LEVELS = {
   BACKWARD: "A new schema can read the previous version",
   BACKWARD_TRANSITIVE: "A new schema can read all versions",
@@ -48,7 +37,7 @@ const LINE_CHARS_MAX = 100;
 function indented({ kind, text, entries }, indent = "") {
   if (!entries) return text;
   const [open, close] = kind === "object" ? "{}" : "[]";
-  const key = (name) => (kind === "object" ? `${JSON.stringify(name)}: ` : "");
+  const key = (/** @type {string | number} */ name) => (kind === "object" ? `${JSON.stringify(name)}: ` : "");
   const parts = entries.map(([name, node]) => key(name) + indented(node, `${indent}  `));
   const line = open + parts.join(", ") + close;
   const isListOfObjects = entries.length > 0 && entries.every(([, node]) => node.kind === "object");
@@ -63,7 +52,7 @@ export function formatted(/** @type {string} */ schema) {
   return root ? indented(root) : schema.trimEnd();
 }
 
-/** @param {{references: Version["references"]}} props */
+/** @param {{references: Api.SubjectDetails["references"]}} props */
 export const References = ({ references }) =>
   references.map(
     ({ name, subject, version }) => html`<div><code>${name}</code>${" from "}

@@ -1,4 +1,3 @@
-// @ts-check
 /** The ACLs that apply to a topic, the permission check, and the topic's latest denials. */
 
 import { useApi } from "../../lib/hooks.js";
@@ -13,7 +12,7 @@ import { CheckForm } from "../access/check.js";
 import { DenialTable } from "../access/denials.js";
 import { denied, NoAuthorizer } from "../access/parts.js";
 
-/** @param {{access: import("../access/parts.js").Summary, topic: string}} props */
+/** @param {{access: Api.AccessSummary, topic: string}} props */
 function Sections({ access, topic }) {
   const list = useList({ sort: "principal", limit: 20 });
   const denials = useList({ sort: "last", order: "desc", limit: 10, prefix: "denials_" });

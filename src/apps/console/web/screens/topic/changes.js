@@ -1,4 +1,3 @@
-// @ts-check
 /** The dialogs that change topics. */
 
 import { parseSetting, parseTime, plural, settingHint } from "../../lib/format.js";
@@ -10,12 +9,12 @@ import { Notice } from "../../ui/feedback.js";
 import { Checkbox, Field, IntegerField, Select, TextArea, TimeField } from "../../ui/form.js";
 import { Doc, SettingValue } from "../../ui/value.js";
 
-/** @typedef {{topic: import("./summary.js").TopicSummary}} Props */
+/** @typedef {{topic: Api.TopicSummary}} Props */
 
-const optionalNumber = (text) => (text ? Number(text) : null);
+const optionalNumber = (/** @type {string} */ text) => (text ? Number(text) : null);
 
 /** Parses lines of `key=value`. */
-function parseSettings(text) {
+function parseSettings(/** @type {string} */ text) {
   const entries = text
     .split("\n")
     .filter((line) => line.trim())
@@ -28,7 +27,7 @@ function parseSettings(text) {
 }
 
 export function CreateTopic() {
-  const change = (fields) => ({
+  const change = (/** @type {Fields} */ fields) => ({
     topic: fields.topic.trim(),
     partitions: optionalNumber(fields.partitions),
     replication_factor: optionalNumber(fields.replication_factor),
@@ -85,10 +84,11 @@ export function TrimTopic({ topic: { name, partitions } }) {
     { value: "offset", label: "Before an offset" },
     { value: "end", label: "All records" },
   ];
+  /** @type {(fields: Fields) => Api.Change<"trim-topic">} */
   const change = ({ partition, time, offset }) => ({
     topic: name,
     partition: optionalNumber(partition),
-    before: { time: { time_ms: parseTime(time) }, offset: { offset }, end: "end" }[mode],
+    before: { time: { time_ms: parseTime(time) }, offset: { offset } }[mode] ?? "end",
   });
   return html`<${ChangeDialog} name="trim-topic" title="Trim topic" submit="Delete records" change=${change}
     done="Trimmed topic ${name}.">
@@ -114,11 +114,11 @@ export function EditSetting({ topic, name, entered }) {
   const { data, error } = useApi("topic/settings", { topic });
   const [isReset, setReset] = useState(false);
   if (!data && !error) return null;
-  /** @type {import("./settings.js").Setting | undefined} */
+  /** @type {Api.TopicSetting | undefined} */
   const setting = data?.settings.find((setting) => setting.name === name);
   // A sensitive value is unknown to the page, so an empty field leaves it unchanged.
   const current = setting?.value ?? "";
-  const change = ({ value }) => {
+  const change = (/** @type {Fields} */ { value }) => {
     const next = isReset ? null : parseSetting(name, value);
     return next === current ? null : { topic, settings: { [name]: next } };
   };

@@ -1,4 +1,3 @@
-// @ts-check
 /** The groups that read a topic. */
 
 import { useApi } from "../../lib/hooks.js";

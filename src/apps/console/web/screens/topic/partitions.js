@@ -1,4 +1,3 @@
-// @ts-check
 /** The partitions of a topic: leaders, ISR, offsets and skew. */
 
 import { ratio } from "../../lib/format.js";
@@ -10,13 +9,13 @@ import { Checkbox } from "../../ui/form.js";
 import { localPage, Table, useList } from "../../ui/table.js";
 import { Badge, Bar, Bytes, Count, Integer, Status } from "../../ui/value.js";
 
-/** @typedef {import("../topic.js").Partition & {records: bigint | null}} Row */
+/** @typedef {Api.PartitionRow & {records: bigint | null}} Row */
 
 /** A partition is skewed if it has more than this multiple of the mean of the others, and enough records to tell. */
 const SKEW_FACTOR = 2n;
 const SKEW_RECORDS_MIN = 1000n;
 
-const big = (value) => (value === null ? null : BigInt(value));
+const big = (/** @type {string | null} */ value) => (value === null ? null : BigInt(value));
 const factor = (/** @type {Row} */ row) => row.replicas.length - row.adding.length;
 const hasProblem = (/** @type {Row} */ row) => row.leader === null || row.isr.length < factor(row);
 
@@ -49,7 +48,7 @@ function distribution(rows, isCompacted) {
   const counts = rows.flatMap(({ records }) => (records === null ? [] : [records]));
   const total = counts.reduce((a, b) => a + b, 0n);
   const largest = counts.reduce((a, b) => (a > b ? a : b), 0n);
-  const isSkewed = (records) =>
+  const isSkewed = (/** @type {bigint | null} */ records) =>
     !isCompacted &&
     records !== null &&
     records >= SKEW_RECORDS_MIN &&
@@ -57,9 +56,9 @@ function distribution(rows, isCompacted) {
   return { largest, isSkewed, meanRatio: ratio(total, largest) / (counts.length || 1) };
 }
 
-/** @returns {import("../../ui/table.js").Column<Row>[]} */
-function columns({ largest, meanRatio, isSkewed }) {
-  const records = ({ records }) =>
+/** @returns {Column<Row>[]} */
+function columns(/** @type {ReturnType<typeof distribution>} */ { largest, meanRatio, isSkewed }) {
+  const records = (/** @type {Row} */ { records }) =>
     html`<${Bar} ratio=${records === null ? null : ratio(records, largest)}
       mark=${records === null || !largest ? undefined : meanRatio}
       tone=${isSkewed(records) ? "warn" : undefined}><${Count} value=${records} /><//>`;
@@ -107,12 +106,12 @@ function columns({ largest, meanRatio, isSkewed }) {
 export default function Partitions({ topic, partitions }) {
   const list = useList({ sort: "partition" });
   const onlyProblems = useRoute().query.problems === "true";
-  const [liveEnds, setLiveEnds] = useState(new Map());
+  const [liveEnds, setLiveEnds] = useState(/** @type {Map<number, string | null>} */ (new Map()));
   const { status } = useStream("topic/watch", {
     query: { topic: topic.name },
     isLive: true,
     onStart: () => setLiveEnds(new Map()),
-    onItems: (items) => setLiveEnds(new Map(items.at(-1).partitions.map((one) => [one.partition, one.end_offset]))),
+    onItems: (items) => setLiveEnds(new Map(items.at(-1)?.partitions.map((one) => [one.partition, one.end_offset]))),
   });
   const rows = partitions.map((partition) => {
     const start = partition.start_offset;

@@ -1,4 +1,3 @@
-// @ts-check
 /** The producers of a topic, its refusals and its throughput. */
 
 import { plural } from "../../lib/format.js";
@@ -14,19 +13,20 @@ import { Badge, Time } from "../../ui/value.js";
 import { application, None, software, WRITE_COLUMNS } from "../clients/cells.js";
 import { RefusalTable } from "../clients/refusals.js";
 
+/** @type {import("../../ui/history.js").Chart[]} */
 const CHARTS = [
   { title: "Throughput", metrics: { topic_bytes_in: "Written", topic_bytes_out: "Read" }, format: bytesPerSecond },
   { title: "Records", metrics: { topic_records_in: "Written" }, format: perSecond },
 ];
 
-/** @type {import("../../ui/table.js").Column<any>[]} */
+/** @type {Column<Api.Producer>[]} */
 const COLUMNS = [
   { label: "Client id", sort: "name", value: (row) => row.client_id, cell: application },
   { label: "Software", cell: software },
   ...WRITE_COLUMNS.map((column) => ({ ...column, isWide: false })),
 ];
 
-/** @type {import("../../ui/table.js").Column<any>[]} */
+/** @type {Column<Api.ProducerId>[]} */
 const ID_COLUMNS = [
   { label: "Producer id", cell: (row) => row.producer_id },
   { label: "Partitions", isWide: true, cell: (row) => row.partitions.join(", ") },
@@ -37,11 +37,13 @@ const ID_COLUMNS = [
   },
 ];
 
+/** @param {{isComplete: boolean}} props */
 const NoProducers = ({ isComplete }) =>
   html`<${Empty} icon="send" title=${isComplete ? "No producers" : "No known producers"}>
     <p>The brokers ${isComplete ? "" : "with client data "}have seen no write since their start or in the last 24 hours.</p>
   <//>`;
 
+/** @param {{ids: Api.ProducerId[], partitions: number}} props */
 function ProducerIds({ ids, partitions }) {
   const list = useList({ limit: 10, prefix: "ids_" });
   return html`<${Section} title="Producer ids"
@@ -55,7 +57,7 @@ function ProducerIds({ ids, partitions }) {
 export default function Producers({ topic }) {
   const list = useList({ sort: "rate", order: "desc", limit: 20 });
   const resource = useApi("topic/producers", { topic: topic.name }, { everyMs: 5000 });
-  const text = (row) => [row.client_id, row.principal, ...row.software].join(" ");
+  const text = (/** @type {Api.Producer} */ row) => [row.client_id, row.principal, ...row.software].join(" ");
   return html`<${Loaded} resource=${resource}>${({
     producers,
     refusals,

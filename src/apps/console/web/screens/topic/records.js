@@ -1,4 +1,3 @@
-// @ts-check
 /** The records of a topic: the search box and its options, above the results or the live tail. */
 
 import { html, stylesheet, useState } from "../../lib/preact.js";

@@ -1,4 +1,3 @@
-// @ts-check
 /** The latest schemas of the subjects that are named after a topic. */
 
 import { useApi } from "../../lib/hooks.js";
@@ -28,6 +27,7 @@ function Latest({ subject }) {
   <//>`;
 }
 
+/** @param {{topic: string, denied: Denial}} props */
 const NoSchema = ({ topic, denied }) =>
   html`<div class="table"><${Empty} icon="schema" title="No schema found">
     <p>The registry has no subject such as <code>${topic}-value</code> that you may see. Subjects that are named

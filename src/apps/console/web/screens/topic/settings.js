@@ -1,4 +1,3 @@
-// @ts-check
 /** All settings of a topic, with their meaning, default and source. */
 
 import { useApi } from "../../lib/hooks.js";
@@ -11,22 +10,12 @@ import { Filter, localPage, Table, useList } from "../../ui/table.js";
 import { Badge, Doc, SettingValue } from "../../ui/value.js";
 import { EditSetting } from "./changes.js";
 
-/**
- * @typedef {object} Setting
- * @property {string} name
- * @property {string | null} value
- * @property {string | null} default The value after a reset.
- * @property {"topic" | "broker" | "cluster" | "file" | "default"} source
- * @property {boolean} is_sensitive
- * @property {string | null} type
- * @property {string | null} doc
- */
-
+/** @type {Lookup<string, string>} */
 const SOURCES = { topic: "This topic", broker: "Broker", cluster: "Cluster", file: "Config file", default: "Default" };
 
-const isOverride = (/** @type {Setting} */ setting) => setting.source === "topic";
+const isOverride = (/** @type {Api.TopicSetting} */ setting) => setting.source === "topic";
 
-/** @param {Setting} setting */
+/** @param {Api.TopicSetting} setting */
 function value(setting) {
   if (setting.is_sensitive) return html`<span class="soft">hidden</span>`;
   return html`<${SettingValue} name=${setting.name} value=${setting.value} />
@@ -37,7 +26,7 @@ function value(setting) {
     }`;
 }
 
-/** @param {Setting} setting */
+/** @param {Api.TopicSetting} setting */
 function source(setting) {
   const label = SOURCES[setting.source] ?? setting.source;
   if (setting.source === "default") return html`<span class="soft">${label}</span>`;
@@ -49,9 +38,11 @@ export default function Settings({ topic, denied }) {
   const list = useList({ limit: 200 });
   const onlyOverrides = useRoute().query.overrides === "true";
   const resource = useApi("topic/settings", { topic: topic.name });
-  const edit = ({ name }) => html`<${Action} id="edit:${name}" kind="quiet" icon="edit" label="Edit ${name}"
+  const edit = (
+    /** @type {Api.TopicSetting} */ { name },
+  ) => html`<${Action} id="edit:${name}" kind="quiet" icon="edit" label="Edit ${name}"
     denied=${denied("alter_configs")}><${EditSetting} topic=${topic.name} name=${name} /><//>`;
-  /** @type {import("../../ui/table.js").Column<Setting>[]} */
+  /** @type {Column<Api.TopicSetting>[]} */
   const columns = [
     {
       label: "Setting",
@@ -61,7 +52,7 @@ export default function Settings({ topic, denied }) {
     { label: "Source", isOptional: true, cell: source },
     { label: "Actions", isAction: true, cell: edit },
   ];
-  const page = (/** @type {Setting[]} */ settings) => {
+  const page = (/** @type {Api.TopicSetting[]} */ settings) => {
     const rows = [
       ...settings.filter(isOverride),
       ...settings.filter((setting) => !onlyOverrides && !isOverride(setting)),

@@ -1,4 +1,3 @@
-// @ts-check
 /** The search box and the options of a search. */
 
 import { parseTime } from "../../../lib/format.js";
@@ -34,11 +33,11 @@ export const encodingOptions = [
 export function SearchBox({ value, onSearch }) {
   const [draft, setDraft] = useState(value);
   useLayoutEffect(() => setDraft(value), [value]);
-  const input = ({ currentTarget: { value: text } }) => {
+  const input = (/** @type {FieldEvent} */ { currentTarget: { value: text } }) => {
     setDraft(text);
     if (!text && value) onSearch("");
   };
-  const submit = (event) => {
+  const submit = (/** @type {FormEvent} */ event) => {
     event.preventDefault();
     onSearch(draft.trim());
   };
@@ -65,9 +64,13 @@ export function Choice({ label, value, options, other, onChange }) {
   </select>`;
 }
 
-/** One end of the range. A time replaces an offset, and the reverse. */
+/**
+ * One end of the range. A time replaces an offset, and the reverse.
+ * @param {{name: "from" | "until", label: string, url: Fields}} props
+ */
 function Bound({ name, label, url }) {
   const [, at, digits] = /^(@?)(.*)$/.exec(url[name] ?? "") ?? [];
+  /** @type {(convert: (text: string) => string) => (event: FieldEvent) => void} */
   const change = (convert) => (event) => {
     const { value, validity } = event.currentTarget;
     if (validity.valid) changeSearch({ [name]: value ? convert(value) : null, since: name === "until" && url.since });
@@ -79,8 +82,9 @@ function Bound({ name, label, url }) {
       onChange=${change(String)} />`;
 }
 
+/** @param {{url: Fields}} props */
 function MoreOptions({ url }) {
-  const encoding = (name, label) =>
+  const encoding = (/** @type {string} */ name, /** @type {string} */ label) =>
     html`<${Select} label=${label} options=${encodingOptions} value=${url[name] ?? ""}
       onChange=${(event) => changeSearch({ [name]: event.currentTarget.value || null })} />`;
   return html`<div class="card record-options">
@@ -96,15 +100,19 @@ const Syntax = () =>
     ${EXAMPLES.map(([example, meaning]) => html`<dt>${meaning}</dt><dd><code>${example}</code></dd>`)}
   </dl>`;
 
-/** @param {{url: Record<string, string>, partitions: import("../../topic.js").Partition[]}} props */
+/** @param {{url: Record<string, string>, partitions: Api.PartitionRow[]}} props */
 export function Options({ url, partitions }) {
   const [open, setOpen] = useState("");
-  const toggle = (id) => ({ "aria-expanded": open === id, onClick: () => setOpen(open === id ? "" : id) });
+  const toggle = (/** @type {string} */ id) => ({
+    "aria-expanded": open === id,
+    onClick: () => setOpen(open === id ? "" : id),
+  });
   const ages = [{ value: "", label: "Any time" }, ...Object.entries(AGES).map(([value, label]) => ({ value, label }))];
   const indexes = partitions.map(({ partition }) => ({ value: String(partition), label: `Partition ${partition}` }));
   const hidden = ["key_encoding", "value_encoding", "uncommitted"].filter((name) => url[name]).length;
   const columns = readColumns(url.columns);
-  const remove = (path) => setQuery({ columns: columnsText(columns.filter((other) => other !== path)) });
+  const remove = (/** @type {import("./query.js").Path} */ path) =>
+    setQuery({ columns: columnsText(columns.filter((other) => other !== path)) });
   return html`
     <div class="row record-choices">
       ${

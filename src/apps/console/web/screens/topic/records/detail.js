@@ -1,4 +1,3 @@
-// @ts-check
 /** The panel with one record. The URL selects it with `partition` and `offset`. */
 
 import { bytes, integer } from "../../../lib/format.js";
@@ -17,29 +16,38 @@ import { changeSearch, columnsText, ENCODINGS, pathText, readColumns, shareLink 
 import { ReturnDeadLetters, SendAgain } from "./send.js";
 import { hex, Outcome, partText } from "./table.js";
 
-/** @typedef {import("./query.js").KafkaRecord} KafkaRecord */
-/** @typedef {import("./query.js").Part} Part */
+/** @typedef {import("../../../ui/json-tree.js").JsonField} JsonField */
 
 const CLOSED = { partition: null, offset: null, dialog: null };
+/** @type {Record<string, string>} */
 const KINDS = { AVRO: "Avro", PROTOBUF: "Protobuf", JSON: "JSON Schema" };
 /** Length of the base64 text of 3 KiB. */
 const DUMP_LENGTH_MAX = 4096;
 const LITERAL_LENGTH_MAX = 1000;
 
 /** Returns a literal that equals a key or header in an expression, or null if there is none. */
-function literal(/** @type {Part | null} */ part) {
+function literal(/** @type {Api.Part | null} */ part) {
   if (!part || part.form === "base64" || part.text.length > LITERAL_LENGTH_MAX) return null;
   if (part.form === "text") return JSON.stringify(part.text);
   return /^\s*[[{]/.test(part.text) ? null : part.text;
 }
 
-const filterBy = (condition, changes = {}) => changeSearch({ ...CLOSED, q: condition, ...changes });
+const filterBy = (/** @type {string} */ condition, changes = {}) =>
+  changeSearch({ ...CLOSED, q: condition, ...changes });
+/**
+ * @param {Fields} url
+ * @param {import("./query.js").Path} path
+ */
 const addColumn = (url, path) => setQuery({ ...CLOSED, columns: columnsText([...readColumns(url.columns), path]) });
 
-/** @returns {import("../../../ui/json-tree.js").FieldAction[]} */
+/**
+ * @param {string} root
+ * @param {Fields} url
+ * @returns {import("../../../ui/json-tree.js").FieldAction[]}
+ */
 function fieldActions(root, url) {
-  const when = (field) => !field.entries && field.text.length <= LITERAL_LENGTH_MAX;
-  const condition = ({ path, text }) => `${pathText([root, ...path])} == ${text}`;
+  const when = (/** @type {JsonField} */ field) => !field.entries && field.text.length <= LITERAL_LENGTH_MAX;
+  const condition = (/** @type {JsonField} */ { path, text }) => `${pathText([root, ...path])} == ${text}`;
   // Only an expression can be combined with another one.
   const isExpression = /^(key|value|headers)\b.*(==|!=|[<>]| in )/.test(url.q ?? "");
   const current = url.q?.includes("||") ? `(${url.q})` : url.q;
@@ -55,7 +63,7 @@ function fieldActions(root, url) {
   ];
 }
 
-/** @param {{part: Part, name: string, url: Record<string, string>}} props */
+/** @param {{part: Api.Part, name: string, url: Record<string, string>}} props */
 function Content({ part, name, url }) {
   if (part.form !== "base64")
     return html`<${JsonTree} text=${part.text} label=${name} actions=${fieldActions(name, url)} />`;
@@ -66,14 +74,14 @@ function Content({ part, name, url }) {
     ${/\w{4}/.test(ascii) && html`<div class="json" role="group" aria-label="${name} as ASCII">${ascii}${rest}</div>`}`;
 }
 
-/** @param {{name: "key" | "value", title: string, part: Part | null, url: Record<string, string>}} props */
+/** @param {{name: "key" | "value", title: string, part: Api.Part | null, url: Record<string, string>}} props */
 function PartSection({ name, title, part, url }) {
   if (!part) {
     return html`<section class="row"><h3>${title}</h3>
       <span class="unknown">${name === "key" ? "null" : "null (tombstone)"}</span></section>`;
   }
   const { schema, alternative, problem, encoding } = part;
-  const choose = (value) => setQuery({ [`${name}_encoding`]: value || null });
+  const choose = (/** @type {string} */ value) => setQuery({ [`${name}_encoding`]: value || null });
   const format = schema ? `${KINDS[schema.kind]} ${schema.message ?? ""} · schema ${schema.id}` : ENCODINGS[encoding];
   const key = name === "key" && literal(part);
   return html`<section class="stack">
@@ -99,9 +107,9 @@ function PartSection({ name, title, part, url }) {
   </section>`;
 }
 
-/** @param {{record: KafkaRecord, url: Record<string, string>}} props */
+/** @param {{record: Api.RecordView, url: Record<string, string>}} props */
 function Headers({ record: { headers, header_count }, url }) {
-  const row = ({ name, value }) => {
+  const row = (/** @type {Api.Header} */ { name, value }) => {
     const path = ["headers", name];
     const text = value?.encoding === "text" && literal(value);
     return html`<dt><code>${name}</code></dt>
@@ -120,7 +128,7 @@ function Headers({ record: { headers, header_count }, url }) {
   </section>`;
 }
 
-/** @param {{origin: NonNullable<KafkaRecord["dead_letter"]>}} props */
+/** @param {{origin: Api.Origin}} props */
 function DeadLetter({ origin: { topic, partition, offset, reason } }) {
   const isKnown = partition !== null && offset !== null;
   const link = href(["topics", topic, "records"], isKnown ? { partition, offset } : {});
@@ -128,7 +136,7 @@ function DeadLetter({ origin: { topic, partition, offset, reason } }) {
     of <a href=${link}>${topic}${isKnown && `, partition ${partition}, offset ${integer(offset)}`}</a>. ${reason}<//>`;
 }
 
-/** @param {{record: KafkaRecord, url: Record<string, string>}} props */
+/** @param {{record: Api.RecordView, url: Record<string, string>}} props */
 function Body({ record, url }) {
   const { producer_id, producer_epoch, compression, transaction } = record.batch;
   const outcome = transaction === "committed" ? "Committed" : html`<${Outcome} record=${record} />`;
@@ -150,6 +158,7 @@ function Body({ record, url }) {
     <${Headers} record=${record} url=${url} />`;
 }
 
+/** @param {Parameters<typeof Detail>[0] & {record: Api.RecordView}} props */
 function Actions({ topic, record, denied, onApplied }) {
   const { partition, offset, key, value, headers, header_count, dead_letter } = record;
   const parts = [key, value, ...headers.map((header) => header.value)];
@@ -180,7 +189,7 @@ export function Detail({ topic, denied, onApplied }) {
   const url = useRoute().query;
   const { partition, offset, key_encoding, value_encoding } = url;
   const resource = useApi("record", { topic: topic.name, partition, offset, key_encoding, value_encoding });
-  /** @type {KafkaRecord | undefined} */
+  /** @type {Api.RecordView | undefined} */
   const record = resource.data;
   const close = () => setQuery(CLOSED);
   const finish = () => {
@@ -194,7 +203,7 @@ export function Detail({ topic, denied, onApplied }) {
       <${Button} kind="quiet" icon="close" label="Close" onClick=${close} />
     </div>
     <div class="stack panel-body record" tabindex="0" role="group" aria-label="Contents of the record">
-      <${Loaded} resource=${resource}>${() => html`<${Body} record=${record} url=${url} />`}<//>
+      <${Loaded} resource=${resource}>${(record) => html`<${Body} record=${record} url=${url} />`}<//>
     </div>
     ${record && html`<${Actions} topic=${topic} record=${record} denied=${denied} onApplied=${finish} />`}
   <//>`;

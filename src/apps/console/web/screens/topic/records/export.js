@@ -1,4 +1,3 @@
-// @ts-check
 /** Saves the results of the search as a file. */
 
 import { bytes, integer, percent, plural } from "../../../lib/format.js";
@@ -25,8 +24,12 @@ const FORMATS = {
 };
 /** The byte order mark makes spreadsheets read the file as UTF-8. */
 const CSV_HEADER = "\ufeffpartition,offset,time,key,value,headers\n";
-const NOTHING = { count: 0, size: 0, progress: /** @type {import("./results.js").Progress | null} */ (null) };
+const NOTHING = { count: 0, size: 0, progress: /** @type {Api.SearchProgress | null} */ (null) };
 
+/**
+ * @param {string} name
+ * @param {BlobPart[]} parts
+ */
 function download(name, parts) {
   const href = URL.createObjectURL(new Blob(parts, { type: "application/octet-stream" }));
   Object.assign(document.createElement("a"), { href, download: name }).click();
@@ -36,7 +39,7 @@ function download(name, parts) {
 /** @param {{search: import("./query.js").Search}} props */
 function ExportDialog({ search }) {
   const hasRegistry = useSession().features.schema_registry;
-  const [format, setFormat] = useState("json");
+  const [format, setFormat] = useState(/** @type {keyof typeof FORMATS} */ ("json"));
   const [isStarted, setStarted] = useState(false);
   const [{ count, size, progress }, setRead] = useState(NOTHING);
   const parts = useRef(/** @type {BlobPart[]} */ ([]));
@@ -49,7 +52,7 @@ function ExportDialog({ search }) {
       setRead((old) => ({
         count: old.count + lines.length,
         size: old.size + blob.size,
-        progress: chunks.at(-1).progress,
+        progress: chunks[chunks.length - 1].progress,
       }));
     },
   });
@@ -67,7 +70,7 @@ function ExportDialog({ search }) {
     else if (stream.status === "open" && size > BYTES_MAX) stream.cancel();
   }, [stream.status, size, progress]);
   const isStopped = isStarted && stream.status !== "open" && stream.status !== "idle" && !isComplete;
-  const submit = (event) => {
+  const submit = (/** @type {FormEvent} */ event) => {
     event.preventDefault();
     if (isStopped) save();
     else setStarted(true);
@@ -78,7 +81,7 @@ function ExportDialog({ search }) {
       <h2>Export records</h2>
       <div class="sheet-body">
         <${Select} label="Format" options=${offered.map(([value, [label]]) => ({ value, label }))} value=${format}
-          hint=${FORMATS[format][1]} disabled=${isStarted} onInput=${(event) => setFormat(event.currentTarget.value)} />
+          hint=${FORMATS[format][1]} disabled=${isStarted} onInput=${(event) => setFormat(/** @type {typeof format} */ (event.currentTarget.value))} />
         <p class="soft" role="status">
           ${
             progress
@@ -101,7 +104,10 @@ function ExportDialog({ search }) {
   <//>`;
 }
 
-/** An export changes nothing, so it is not an `Action`, which a read-only console would deny. */
+/**
+ * An export changes nothing, so it is not an `Action`, which a read-only console would deny.
+ * @param {{search: import("./query.js").Search}} props
+ */
 export const Export = ({ search }) => html`
   <${Button} icon="download" aria-haspopup="dialog" onClick=${() => setQuery({ dialog: "export" })}>Export<//>
   ${useRoute().query.dialog === "export" && html`<${ExportDialog} search=${search} />`}`;

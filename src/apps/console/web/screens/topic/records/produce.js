@@ -1,4 +1,3 @@
-// @ts-check
 /** The dialog that writes a new record, or an edited copy of one. */
 
 import { html, useState } from "../../../lib/preact.js";
@@ -7,14 +6,14 @@ import { ChangeDialog } from "../../../ui/change.js";
 import { Field, Select, TextArea } from "../../../ui/form.js";
 import { partText } from "./table.js";
 
-/** @typedef {import("./query.js").KafkaRecord} KafkaRecord */
-/** @typedef {import("./query.js").Part} Part */
+/** @typedef {NonNullable<Api.Change<"produce-record">["value"]>} Input */
+/** @typedef {Input["encoding"] | "null"} Encoding */
 
-const isVerbatim = (/** @type {Part} */ part) => part.encoding === "json" || part.encoding === "text";
-const hasSchemaId = (/** @type {Part | null | undefined} */ part) => /^\d+$/.test(part?.schema?.id ?? "");
+const isVerbatim = (/** @type {Api.Part} */ part) => part.encoding === "json" || part.encoding === "text";
+const hasSchemaId = (/** @type {Api.Part | null | undefined} */ part) => /^\d+$/.test(part?.schema?.id ?? "");
 
 /** Returns the first values of the form fields of a part. A text area replaces CR and CRLF by LF. */
-function editable(/** @type {Part | null | undefined} */ part) {
+function editable(/** @type {Api.Part | null | undefined} */ part) {
   if (!part) return { text: "", encoding: part === null ? "null" : "auto" };
   const text = part.text.replace(/\r\n?/g, "\n");
   if (hasSchemaId(part)) return { text, encoding: "schema" };
@@ -22,23 +21,29 @@ function editable(/** @type {Part | null | undefined} */ part) {
   return isVerbatim(part) ? { text, encoding: "text" } : { text: part.base64 ?? "", encoding: "base64" };
 }
 
-/** Converts the form fields of a part. An unedited part keeps its bytes. */
-function input(text, encoding, /** @type {Part | null | undefined} */ original) {
+/**
+ * Converts the form fields of a part. An unedited part keeps its bytes.
+ * @type {(text: string, encoding: Encoding, original?: Api.Part | null) => Input | null}
+ */
+function input(text, encoding, original) {
   if (encoding === "null" || (encoding === "auto" && !text)) return null;
   const first = editable(original);
   const isUnedited = original && text === first.text && encoding === first.encoding;
-  if (isUnedited)
-    return isVerbatim(original) ? { text: original.text, encoding } : { text: original.base64, encoding: "base64" };
+  if (isUnedited && isVerbatim(original)) return { text: original.text, encoding };
+  // The panel denies the edit if a part lacks its bytes.
+  if (isUnedited) return { text: /** @type {string} */ (original.base64), encoding: "base64" };
   if (encoding !== "schema" || !hasSchemaId(original)) return { text, encoding };
   return { text, encoding, schema_id: Number(original?.schema?.id), message: original?.schema?.message };
 }
 
-const headerLine = ({ name, value }) => `${name}=${value ? partText(value) : ""}`.replace(/[\r\n]+/g, " ");
+const headerLine = (/** @type {Api.Header} */ { name, value }) =>
+  `${name}=${value ? partText(value) : ""}`.replace(/[\r\n]+/g, " ");
 
 /** Parses lines of `name=value`. An unedited line keeps the bytes of its header. */
-function parseHeaders(text, /** @type {KafkaRecord["headers"]} */ originals) {
+function parseHeaders(/** @type {string} */ text, /** @type {Api.RecordView["headers"]} */ originals) {
   const unused = [...originals];
-  const parse = (line) => {
+  /** @returns {Api.Change<"produce-record">["headers"][number]} */
+  const parse = (/** @type {string} */ line) => {
     const index = unused.findIndex((header) => headerLine(header) === line);
     if (index >= 0) {
       const [{ name, value }] = unused.splice(index, 1);
@@ -56,22 +61,25 @@ function parseHeaders(text, /** @type {KafkaRecord["headers"]} */ originals) {
     .map(parse);
 }
 
-/** @param {{topic: import("../summary.js").TopicSummary, original?: KafkaRecord, onApplied: () => void}} props */
+/** @param {{topic: Api.TopicSummary, original?: Api.RecordView, onApplied: () => void}} props */
 export function Produce({ topic, original, onApplied }) {
   const hasRegistry = useSession().features.schema_registry;
   const [key, value] = [editable(original?.key), editable(original?.value)];
   const [nulls, setNulls] = useState({ key: key.encoding === "null", value: value.encoding === "null" });
-  const change = (fields) => {
+  const change = (/** @type {Fields} */ fields) => {
+    /** @type {Record<"key" | "value", Input | null> & Lookup<string, Input | null>} */
     const parts = {
-      key: input(fields.key, fields.key_encoding, original?.key),
-      value: input(fields.value, fields.value_encoding, original?.value),
+      key: input(fields.key, /** @type {Encoding} */ (fields.key_encoding), original?.key),
+      value: input(fields.value, /** @type {Encoding} */ (fields.value_encoding), original?.value),
     };
     if (!parts.value && fields.value_encoding !== "null") return null;
     // Newly encoded data begins with its schema id, which a header with an id would contradict.
-    const isStale = ({ name }) => parts[/^__(key|value)_schema_id$/.exec(name)?.[1] ?? ""]?.encoding === "schema";
+    const isStale = (/** @type {{name: string}} */ { name }) =>
+      parts[/^__(key|value)_schema_id$/.exec(name)?.[1] ?? ""]?.encoding === "schema";
     const headers = parseHeaders(fields.headers, original?.headers ?? []).filter((header) => !isStale(header));
     return { topic: topic.name, partition: fields.partition ? Number(fields.partition) : null, ...parts, headers };
   };
+  /** @type {(name: string, label: string, first: string, nullLabel: string) => Children} */
   const encoding = (name, label, first, nullLabel) => {
     const options = [
       { value: "auto", label: "Automatic" },

@@ -1,36 +1,7 @@
-// @ts-check
-/** The URL parameters of the Records tab, and the types of its API. */
+/** The URL parameters of the Records tab. */
 
 import { fieldExpression, unquote } from "../../../lib/json.js";
 import { href, setQuery } from "../../../lib/route.js";
-
-/**
- * @typedef {object} Part A key, a value, or the value of a header.
- * @property {string} text
- * @property {"json" | "text" | "base64"} form
- * @property {boolean} is_truncated
- * @property {string} size_bytes
- * @property {string} encoding
- * @property {{id: string, kind: string, message: string | null} | null} schema
- * @property {string | null} alternative
- * @property {string | null} problem
- * @property {string | null} base64
- */
-
-/**
- * @typedef {object} KafkaRecord
- * @property {number} partition
- * @property {string} offset
- * @property {string} timestamp_ms
- * @property {Part | null} key
- * @property {Part | null} value
- * @property {{name: string, value: Part | null}[]} headers
- * @property {number} header_count
- * @property {{producer_id: string | null, producer_epoch: number | null, compression: string,
- *   transaction: string | null}} batch
- * @property {{topic: string, partition: number | null, offset: string | null, reason: string | null,
- *   lacks_value: boolean} | null} dead_letter
- */
 
 /** @typedef {ReturnType<typeof readSearch>} Search */
 /** @typedef {(string | number)[]} Path `key`, `value` or `headers`, followed by names and indexes. */
@@ -49,7 +20,8 @@ export const ENCODINGS = {
 };
 
 /** `from` and `until` are an offset, or `@` and a time in milliseconds. */
-const point = (text) => (!text ? undefined : text.startsWith("@") ? { time_ms: text.slice(1) } : { offset: text });
+const point = (/** @type {string | undefined} */ text) =>
+  !text ? undefined : text.startsWith("@") ? { time_ms: text.slice(1) } : { offset: text };
 
 /**
  * Returns the body of a search request, without its paging.
@@ -58,7 +30,7 @@ const point = (text) => (!text ? undefined : text.startsWith("@") ? { time_ms: t
  */
 export function readSearch(topic, url) {
   const key = /^key\s*==\s*("(?:[^"\\]|\\["\\])*")$/.exec(url.q ?? "")?.[1];
-  return {
+  return /** @satisfies {Api.Body<"records/search">} */ ({
     topic,
     filter: url.q ?? "",
     partitions: url.partitions?.split(",").map(Number) ?? [],
@@ -67,19 +39,19 @@ export function readSearch(topic, url) {
     until: point(url.until),
     order: url.order === "oldest" ? "oldest_first" : "newest_first",
     includes_uncommitted: Boolean(url.uncommitted),
-    key_encoding: url.key_encoding,
-    value_encoding: url.value_encoding,
-  };
+    key_encoding: /** @type {Api.Encoding | undefined} */ (url.key_encoding),
+    value_encoding: /** @type {Api.Encoding | undefined} */ (url.value_encoding),
+  });
 }
 
 /** Changes the search, and returns to its first page. */
-export const changeSearch = (/** @type {import("../../../lib/route.js").Query} */ changes) =>
+export const changeSearch = (/** @type {Query} */ changes) =>
   setQuery({ page: null, cursor: null, back: null, ...changes }, { push: Object.keys(changes).length > 0 });
 
 /**
  * Returns the absolute link to a record, without the current search.
  * @param {string} topic
- * @param {KafkaRecord} record
+ * @param {Api.RecordView} record
  * @param {Record<string, string>} url
  */
 export const shareLink = (topic, { partition, offset }, { key_encoding, value_encoding }) =>

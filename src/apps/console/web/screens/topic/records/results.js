@@ -1,4 +1,3 @@
-// @ts-check
 /** One page of a search, with the part of the topic that it has covered. */
 
 import { integer, plural, ratio } from "../../../lib/format.js";
@@ -12,19 +11,8 @@ import { changeSearch } from "./query.js";
 import { SendActions } from "./send.js";
 import { RecordTable } from "./table.js";
 
-/**
- * @typedef {object} Progress
- * @property {boolean} is_complete
- * @property {number} fraction
- * @property {string} undecodable
- * @property {{partition: number, searched: string, total: string | null, ends_at_open_transaction: boolean,
- *   problem: string | null}[]} partitions
- * @property {import("../../../lib/api.js").Omission[]} omissions
- * @property {string} cursor
- */
-
 const PAGE_SIZE = 50;
-const OPPOSITE = { newest_first: "oldest_first", oldest_first: "newest_first" };
+const OPPOSITE = /** @type {const} */ ({ newest_first: "oldest_first", oldest_first: "newest_first" });
 
 /**
  * Reads a page. With `back`, the cursor is the end of the page, and the search runs in the opposite order.
@@ -33,8 +21,8 @@ const OPPOSITE = { newest_first: "oldest_first", oldest_first: "newest_first" };
  */
 function usePage(search, { cursor, back }) {
   const [found, setFound] = useState({
-    records: /** @type {import("./query.js").KafkaRecord[]} */ ([]),
-    progress: /** @type {Progress | null} */ (null),
+    records: /** @type {Api.RecordView[]} */ ([]),
+    progress: /** @type {Api.SearchProgress | null} */ (null),
     undecodable: 0n,
   });
   const [start, setStart] = useState({ cursor, count: 0, undecodable: 0n });
@@ -42,7 +30,7 @@ function usePage(search, { cursor, back }) {
   const stream = useStream("records/search", {
     body: { ...search, order, cursor: start.cursor, limit: PAGE_SIZE - start.count },
     onItems: (chunks) => {
-      const { progress } = chunks.at(-1);
+      const { progress } = chunks[chunks.length - 1];
       const added = chunks.flatMap((chunk) => chunk.records);
       const undecodable = start.undecodable + BigInt(progress.undecodable);
       setFound(({ records }) => ({ records: [...records, ...added], progress, undecodable }));
@@ -71,12 +59,19 @@ function usePage(search, { cursor, back }) {
 
 /** @typedef {ReturnType<typeof usePage>} Page */
 
-const pageNumber = (url) => Math.max(1, parseInt(url.page) || 1);
+const pageNumber = (/** @type {Fields} */ url) => Math.max(1, parseInt(url.page) || 1);
 
+/**
+ * @param {Api.PartitionProgress[]} partitions
+ * @param {"searched" | "total"} field
+ */
 const sum = (partitions, field) => partitions.reduce((sum, partition) => sum + BigInt(partition[field] ?? 0), 0n);
 
 /** Names the searched part of an incomplete search. It rounds down, so that it never claims too much. */
-function searchedPart(/** @type {Progress} */ { fraction, partitions, omissions }, order) {
+function searchedPart(
+  /** @type {Api.SearchProgress} */ { fraction, partitions, omissions },
+  /** @type {string} */ order,
+) {
   if (omissions.length) return "the partitions that could be read";
   const percent = Math.min(99, Math.floor(fraction * 100));
   const size = percent ? `${percent}%` : plural(sum(partitions, "searched"), "offset");
@@ -101,9 +96,10 @@ function summary({ records, progress, isRunning }, search, url) {
   return `${shown} in ${part} of up to ${plural(total, "record")}`;
 }
 
-const share = ({ searched, total }) => (total === null ? null : searched === total ? 1 : ratio(searched, total));
+const share = (/** @type {{searched: Numeric, total: Numeric | null}} */ { searched, total }) =>
+  total === null ? null : searched === total ? 1 : ratio(searched, total);
 
-/** @param {{progress: Progress}} props */
+/** @param {{progress: Api.SearchProgress}} props */
 const Coverage = ({ progress: { partitions, fraction } }) =>
   html`<details class="coverage">
     <summary>
@@ -125,7 +121,7 @@ const Coverage = ({ progress: { partitions, fraction } }) =>
     </dl>
   </details>`;
 
-/** @param {{omissions?: import("../../../lib/api.js").Omission[]}} props */
+/** @param {{omissions?: Api.Omission[]}} props */
 export const MissingPartitions = ({ omissions = [] }) =>
   omissions.map(
     ({ partitions, message }) =>
@@ -193,8 +189,9 @@ function NoRecords({ page: { progress, isRunning, undecodable }, search, isFirst
 
 /** @param {{page: Page, number: number}} props */
 function Pager({ page, number }) {
+  /** @type {(changes: Query) => (event: ClickEvent) => void} */
   const go = (changes) => (event) => {
-    event.currentTarget.closest(".records").scrollIntoView({ block: "start" });
+    event.currentTarget.closest(".records")?.scrollIntoView({ block: "start" });
     setQuery({ page: null, cursor: null, back: null, ...changes }, { push: true });
   };
   // The first page has no cursor, so that it has the newest records.

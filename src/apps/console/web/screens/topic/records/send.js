@@ -1,4 +1,3 @@
-// @ts-check
 /** The dialogs that write copies of records: send again, and return dead letters. */
 
 import { integer, plural } from "../../../lib/format.js";
@@ -11,15 +10,16 @@ import { Field, Select } from "../../../ui/form.js";
 
 /**
  * @typedef {object} Props
- * @property {Partial<import("./query.js").Search>} search
- * @property {import("./query.js").KafkaRecord[]} records The records on the screen.
+ * @property {Api.Body<"records/search">} search
+ * @property {Api.RecordView[]} records The records on the screen.
  * @property {boolean} isWhole Whether the search has no other matches.
  * @property {() => void} onApplied
  */
 
 const RECORDS_MAX = 1000;
 
-const addresses = (records) => records.map(({ partition, offset }) => ({ partition, offset }));
+const addresses = (/** @type {Api.RecordView[]} */ records) =>
+  records.map(({ partition, offset }) => ({ partition, offset }));
 
 /**
  * Lets the user choose between the records on the screen and all matches. `selected` is empty while those are searched.
@@ -33,7 +33,10 @@ function useSelection({ search, records, isWhole }) {
     onStart: () => setFound({ records: [], isComplete: false }),
     onItems: (chunks) => {
       const added = chunks.flatMap((chunk) => chunk.records);
-      setFound((old) => ({ records: [...old.records, ...added], isComplete: chunks.at(-1).progress.is_complete }));
+      setFound((old) => ({
+        records: [...old.records, ...added],
+        isComplete: chunks[chunks.length - 1].progress.is_complete,
+      }));
     },
   });
   const isDone = stream.status === "ended";
@@ -60,7 +63,8 @@ function useSelection({ search, records, isWhole }) {
 export function SendAgain(props) {
   const { topic } = props.search;
   const { selected, fields } = useSelection(props);
-  const change = ({ to }) => (selected.length ? { topic, to: to.trim(), records: addresses(selected) } : null);
+  const change = (/** @type {Fields} */ { to }) =>
+    selected.length ? { topic, to: to.trim(), records: addresses(selected) } : null;
   return html`<${ChangeDialog} name="send-again" title="Send again" submit="Send" change=${change}
     done=${({ records, to }) => `Sent ${plural(records.length, "record")} to ${to}.`} onApplied=${props.onApplied}>
     ${fields}
@@ -74,7 +78,7 @@ export function ReturnDeadLetters(props) {
   const { selected, fields } = useSelection(props);
   const [chosen, choose] = useState("");
   const letters = selected.filter(({ dead_letter }) => dead_letter && !dead_letter.lacks_value);
-  const topics = [...new Set(letters.map(({ dead_letter }) => dead_letter?.topic))].sort();
+  const topics = [...new Set(letters.flatMap(({ dead_letter }) => dead_letter?.topic ?? []))].sort();
   const to = topics.includes(chosen) ? chosen : topics[0];
   const records = addresses(letters.filter(({ dead_letter }) => dead_letter?.topic === to));
   const incomplete = selected.filter(({ dead_letter }) => dead_letter?.lacks_value).length;

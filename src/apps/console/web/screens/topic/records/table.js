@@ -1,4 +1,3 @@
-// @ts-check
 /** The table of records, for search results and the live tail. */
 
 import { parseJson, unquote } from "../../../lib/json.js";
@@ -9,12 +8,10 @@ import { Table } from "../../../ui/table.js";
 import { Badge, Integer, Time } from "../../../ui/value.js";
 import { pathText, readColumns, shareLink } from "./query.js";
 
-/** @typedef {import("./query.js").KafkaRecord} KafkaRecord */
-/** @typedef {import("./query.js").Part} Part */
-
 const CELL_LENGTH_MAX = 300;
 /** Number of characters that remain in front of a match that would otherwise be out of view. */
 const CONTEXT_LENGTH = 24;
+/** @type {Lookup<Api.TransactionOutcome, [Tone, string]>} */
 const OUTCOMES = { aborted: ["bad", "aborted"], open: ["warn", "open"], unknown: ["warn", "outcome unknown"] };
 
 /** Converts base64 to pairs of hexadecimal digits. */
@@ -22,16 +19,22 @@ export const hex = (/** @type {string} */ base64) =>
   Array.from(atob(base64), (char) => char.charCodeAt(0).toString(16).padStart(2, "0")).join(" ");
 
 /** Returns the text of a part, or the first of its bytes. */
-export const partText = (/** @type {Part} */ part) =>
+export const partText = (/** @type {Api.Part} */ part) =>
   part.form === "base64" ? hex(part.text.slice(0, 136)) : part.text;
 
-/** Marks a record of a transaction that is not committed. */
+/**
+ * Marks a record of a transaction that is not committed.
+ * @param {{record: Api.RecordView}} props
+ */
 export function Outcome({ record }) {
-  const [tone, text] = OUTCOMES[record.batch.transaction] ?? [];
+  const [tone, text] = OUTCOMES[record.batch.transaction ?? "committed"] ?? [];
   return tone ? html`<${Badge} tone=${tone}>${text}<//>` : null;
 }
 
-/** One line of text, in which the first occurrence of `pattern` is marked and visible. */
+/**
+ * One line of text, in which the first occurrence of `pattern` is marked and visible.
+ * @param {{text: string, pattern: RegExp | null}} props
+ */
 function Excerpt({ text, pattern }) {
   const found = pattern?.exec(text);
   if (!found) return text.slice(0, CELL_LENGTH_MAX);
@@ -40,14 +43,17 @@ function Excerpt({ text, pattern }) {
   return html`${before}<mark>${found[0]}</mark>${text.slice(end, end + CELL_LENGTH_MAX)}`;
 }
 
-/** The start of a JSON document, with only its values in the full colour. */
+/**
+ * The start of a JSON document, with only its values in the full colour.
+ * @param {Parameters<typeof Excerpt>[0]} props
+ */
 const JsonExcerpt = ({ text }) =>
   text
     .slice(0, CELL_LENGTH_MAX)
     .split(/([[\]{},]+"[^"\\]*":)/)
     .map((piece, index) => (index % 2 ? html`<span class="record-syntax">${piece}</span>` : piece));
 
-/** @param {{part: Part | null, absent: string, pattern: RegExp | null}} props */
+/** @param {{part: Api.Part | null, absent: string, pattern: RegExp | null}} props */
 function PartCell({ part, absent, pattern }) {
   if (!part?.text) return html`<span class="unknown">${part ? "empty" : absent}</span>`;
   const Text = part.form === "json" && !pattern?.test(part.text) ? JsonExcerpt : Excerpt;
@@ -55,12 +61,18 @@ function PartCell({ part, absent, pattern }) {
     <code><${Text} text=${partText(part)} pattern=${pattern} /></code>`;
 }
 
-/** Parsed documents by part. The live tail renders its rows many times. */
+/**
+ * Parsed documents by part. The live tail renders its rows many times.
+ * @type {WeakMap<Api.Part, ReturnType<typeof parseJson>>}
+ */
 const documents = new WeakMap();
 
-/** @param {{record: KafkaRecord, path: import("./query.js").Path}} props */
+/** @param {{record: Api.RecordView, path: import("./query.js").Path}} props */
 function FieldCell({ record, path: [root, ...path] }) {
-  const part = root === "headers" ? record.headers.findLast(({ name }) => name === path[0])?.value : record[root];
+  const part =
+    root === "headers"
+      ? record.headers.findLast(({ name }) => name === path[0])?.value
+      : record[/** @type {"key" | "value"} */ (root)];
   let text;
   if (root === "headers") text = part && partText(part);
   else if (part?.is_truncated) return html`<span class="unknown">too large</span>`;
@@ -77,25 +89,27 @@ function FieldCell({ record, path: [root, ...path] }) {
 }
 
 /** A click anywhere in a row follows its link, unless the user has selected text. */
-function openRow(event) {
+function openRow(/** @type {ClickEvent} */ event) {
   if (event.target.closest("a, button") || getSelection()?.toString()) return;
   event.target.closest("tbody tr")?.querySelector("a")?.click();
 }
 
-/** @param {{search: import("./query.js").Search, records: KafkaRecord[], empty: any}} props */
+/** @param {{search: import("./query.js").Search, records: Api.RecordView[], empty: Children}} props */
 export function RecordTable({ search, records, empty }) {
   const { segments, query: url } = useRoute();
   const literal = search.filter.replace(/^"(.+)"$/, "$1").replace(/[\\^$.*+?()[\]{}|]/g, "\\$&");
   const pattern = literal ? new RegExp(literal, "i") : null;
-  const link = ({ partition, offset }) => href(segments, { ...url, partition, offset });
-  const key = (record) =>
+  const link = (/** @type {Api.RecordView} */ { partition, offset }) => href(segments, { ...url, partition, offset });
+  const key = (/** @type {Api.RecordView} */ record) =>
     html`<span class="record-text short"><${PartCell} part=${record.key} absent="null" pattern=${pattern} /></span>`;
-  const value = (record) => html`<span class="record-text fill">
+  const value = (/** @type {Api.RecordView} */ record) => html`<span class="record-text fill">
     <${Outcome} record=${record} /><${PartCell} part=${record.value} absent="tombstone" pattern=${pattern} /></span>`;
-  const failure = ({ dead_letter }) => html`<span class="record-text short" title=${dead_letter?.reason}>
+  const failure = (
+    /** @type {Api.RecordView} */ { dead_letter },
+  ) => html`<span class="record-text short" title=${dead_letter?.reason}>
     <span class="record-failure">${dead_letter?.reason?.slice(0, CELL_LENGTH_MAX)}</span></span>`;
   const hasFailures = records.some(({ dead_letter }) => dead_letter?.reason);
-  /** @type {import("../../../ui/table.js").Column<KafkaRecord>[]} */
+  /** @type {Column<Api.RecordView>[]} */
   const columns = [
     {
       label: "Time",
@@ -106,7 +120,7 @@ export function RecordTable({ search, records, empty }) {
     { label: "Key", cell: key },
     ...readColumns(url.columns).map((path) => ({
       label: pathText(path),
-      cell: (record) => html`<${FieldCell} record=${record} path=${path} />`,
+      cell: (/** @type {Api.RecordView} */ record) => html`<${FieldCell} record=${record} path=${path} />`,
     })),
     ...(hasFailures ? [{ label: "Failure", cell: failure }] : []),
     { label: "Value", isWide: true, cell: value },

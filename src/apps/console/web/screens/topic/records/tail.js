@@ -1,4 +1,3 @@
-// @ts-check
 /** The live tail: new records that match the search, newest first. */
 
 import { integer, plural } from "../../../lib/format.js";
@@ -19,14 +18,14 @@ const RENDER_DELAY_MS = 250;
 /** @param {{search: import("./query.js").Search}} props */
 export function Tail({ search }) {
   const received = useRef({
-    records: /** @type {any[]} */ ([]),
+    records: /** @type {Api.RecordView[]} */ ([]),
     count: 0,
     starts: 0,
-    status: /** @type {any} */ (null),
+    status: /** @type {Api.TailStatus | null} */ (null),
   });
   const [{ records, count, starts, status }, show] = useState(received.current);
   const timer = useRef(0);
-  const update = (changes) => {
+  const update = (/** @type {Partial<typeof received.current>} */ changes) => {
     received.current = { ...received.current, ...changes };
     timer.current ||= setTimeout(() => {
       timer.current = 0;
@@ -38,21 +37,22 @@ export function Tail({ search }) {
     isLive: true,
     onStart: () => update({ starts: received.current.starts + 1, status: null }),
     onItems: (items) => {
-      const added = items.flatMap((item) => item.record ?? []).reverse();
+      const added = items.flatMap((item) => ("record" in item ? item.record : [])).reverse();
       const old = received.current;
       update({
         records: [...added, ...old.records].slice(0, ROWS_MAX),
         count: old.count + added.length,
-        status: items.findLast((item) => item.status)?.status ?? old.status,
+        status: items.findLast((item) => "status" in item)?.status ?? old.status,
       });
     },
   });
   const isOpen = stream.status === "open";
+  /** @type {[Tone | undefined, string]} */
   const [tone, state] = !isOpen ? [undefined, "Paused"] : status?.is_ready ? ["good", "Live"] : ["warn", "Connecting"];
   const notes = [
     `${plural(count, "new record")}${count > ROWS_MAX ? `, showing the last ${ROWS_MAX}` : ""}`,
-    Number(status?.skipped) > 0 && `sampled to 100 per second, ${integer(status.skipped)} left out`,
-    Number(status?.undecodable) > 0 && `${integer(status.undecodable)} not decoded`,
+    status && Number(status.skipped) > 0 && `sampled to 100 per second, ${integer(status.skipped)} left out`,
+    status && Number(status.undecodable) > 0 && `${integer(status.undecodable)} not decoded`,
     status && BigInt(status.lag) >= LAG_MIN && `${plural(status.lag, "offset")} behind`,
     starts > 1 && "without those that arrived during pauses",
   ];
