@@ -11,7 +11,7 @@ use ottla_client_operations::replica_comparison::{self, Comparison, DifferenceKi
 
 use super::connection::block_on;
 use super::error::{fail_if_any, permission};
-use super::log_dirs::{bytes_text, size};
+use super::log_dirs::bytes_text;
 use super::output::{Output, Table, count, ids};
 use super::repair::{offsets_text, report_unchecked};
 use super::{CommandError, Connection};

@@ -137,11 +137,9 @@ impl Observation {
         let cluster = spawn_blocking(move || {
             probes.add_figures(&mut cluster);
             Arc::new(cluster)
-        })
-        .await
-        .map_err(planner_failed);
+        });
         Ok(Self {
-            cluster: cluster.await?,
+            cluster: cluster.await.map_err(planner_failed)?,
             unresponsive,
             remote_waits,
             activity,
@@ -394,10 +392,8 @@ async fn topics(source: &Client, mut earlier: Reassignments) -> Result<Vec<Topic
         let combined = spawn_blocking(move || {
             let combined: Option<Vec<_>> = topics.iter().map(|one| topic(one, &earlier, &later)).collect();
             combined.ok_or_else(|| earlier.into_iter().chain(later).collect())
-        })
-        .await
-        .map_err(planner_failed);
-        match combined.await? {
+        });
+        match combined.await.map_err(planner_failed)? {
             Ok(topics) => return Ok(topics),
             Err(all) => earlier = all,
         }

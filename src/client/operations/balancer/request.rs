@@ -126,10 +126,8 @@ impl Request {
                 added,
                 replaced,
             }
-        })
-        .await
-        .map_err(planner_failed);
-        Ok(preview.await?)
+        });
+        Ok(preview.await.map_err(planner_failed)?)
     }
 
     /// Returns the stage of the request after its submission.

@@ -50,7 +50,7 @@ impl State {
     }
 
     /// Returns the Prepare state for the given outcome.
-    pub(super) fn prepared(committed: bool) -> Self {
+    pub(crate) fn prepared(committed: bool) -> Self {
         if committed {
             Self::PrepareCommit
         } else {

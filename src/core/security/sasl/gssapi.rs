@@ -19,7 +19,7 @@ use crate::kerberos::client_ticket::TicketError;
 use crate::kerberos::keytab::Keytab;
 use crate::kerberos::messages::{REPLY, REQUEST, unwrap_token, wrap_token};
 use crate::kerberos::replay_cache::ReplayCache;
-use crate::kerberos::{Principal, TicketError};
+use crate::kerberos::{AcceptError, Principal};
 
 const WRAP: [u8; 2] = [5, 4];
 const HEADER_BYTES: usize = 16;
@@ -58,9 +58,9 @@ impl Context {
         token: &[u8],
         service: &Service<'_>,
         fresh: &ApReplyRandom,
-    ) -> Result<(Self, Option<Vec<u8>>), TicketError> {
+    ) -> Result<(Self, Option<Vec<u8>>), AcceptError> {
         let request =
-            unwrap_token(token, REQUEST).map_err(|_| TicketError::Message("not a Kerberos token"))?;
+            unwrap_token(token, REQUEST).map_err(|_| AcceptError::Message("not a Kerberos token"))?;
         let login = Login::read(request, service.keytab, service.now_ms, service.skew_ms)?;
         service.replays.check(&login, service.now_ms)?;
         if !login.requires_reply {
@@ -74,7 +74,7 @@ impl Context {
             return Ok((context, None));
         }
         let (reply, key) = login.reply(fresh)?;
-        let response = wrap_token(REPLY, &reply).map_err(|_| TicketError::Message("the reply"))?;
+        let response = wrap_token(REPLY, &reply).map_err(|_| AcceptError::Message("the reply"))?;
         let context = Self {
             client: login.client,
             key,
@@ -91,14 +91,14 @@ impl Context {
     }
 
     /// Accepts the client's choice. Kafka ignores the authorization id that follows it.
-    pub fn finish(self, token: &[u8]) -> Result<Principal, TicketError> {
+    pub fn finish(self, token: &[u8]) -> Result<Principal, AcceptError> {
         let text = unwrap(&self.key, KG_USAGE_INITIATOR_SEAL, self.key_flag(), token);
         match text
-            .ok_or(TicketError::Message("the choice of a security layer"))?
+            .ok_or(AcceptError::Message("the choice of a security layer"))?
             .as_slice()
         {
             [NO_LAYER, _, _, _, ..] => Ok(self.client),
-            _ => Err(TicketError::Layer(self.client)),
+            _ => Err(AcceptError::Layer(self.client)),
         }
     }
 

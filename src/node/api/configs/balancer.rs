@@ -8,7 +8,7 @@ use std::time::Duration;
 use ottla_base::ErrorCode;
 use ottla_config::ConfigError;
 use ottla_config::alter::{Change, Op, validate_broker_op};
-use ottla_config::balancer::{Marker, PREFIX, is_key, validate};
+use ottla_config::balancer::{Directive, PREFIX, is_key, validate};
 use ottla_metadata::Image;
 use ottla_metadata::controller::{AlterOptions, Voters};
 use ottla_metadata::image::{ConfigKind, ConfigResource};
@@ -94,7 +94,7 @@ pub(super) async fn options(ctx: &Ctx, request: &SplitRequest, validate_only: bo
     let may_change_balancer = of_brokers.clone().next().is_some() && ctx.allows_on_cluster(Operation::Alter);
     let mut stopping = Vec::new();
     for change in of_brokers.flat_map(|(.., changes)| changes) {
-        if let (Op::Set, Some(Marker::Maintenance(id))) = (change.op, Marker::parse(&change.key)) {
+        if let (Op::Set, Some(Directive::Maintenance(id))) = (change.op, Directive::parse(&change.key)) {
             stopping.push(id);
         }
     }

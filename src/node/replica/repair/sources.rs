@@ -9,9 +9,10 @@ use std::ops::Range;
 use std::os::unix::fs::FileExt;
 
 use bytes::Bytes;
+use ottla_storage::Log;
 use ottla_storage::batch::{AnyBatch, BatchHeader, HEADER_BYTES};
+use ottla_storage::batch_iter::DamagedRange;
 use ottla_storage::names::FileKind;
-use ottla_storage::{DamagedRange, Log};
 
 /// Another replica of the partition.
 #[derive(Clone, Copy, Debug)]

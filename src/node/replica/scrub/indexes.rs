@@ -60,7 +60,7 @@ impl<'a, const N: usize> Entries<'a, N> {
     }
 
     fn failed(&mut self, error: io::Error) -> io::Result<()> {
-        if !super::segment::is_damage(&error) {
+        if !super::reader::is_damage(&error) {
             return Err(error);
         }
         (self.reader, self.is_wrong) = (None, true);

@@ -1,7 +1,7 @@
 //! Verifies one segment: checksums, offsets, leader epochs and indexes.
 
 use std::collections::BTreeMap;
-use std::io::{self, ErrorKind};
+use std::io;
 use std::ops::Range;
 
 use crc_fast::{CrcAlgorithm, Digest};

@@ -41,7 +41,7 @@ pub struct AcknowledgedBatch {
 
 /// Reason why an acknowledgement is rejected.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
-pub enum AcknowledgeError {
+pub enum InvalidAcknowledgement {
     #[error("The offsets were not acquired yet.")]
     NotDelivered,
     #[error("The member has not acquired these records.")]
@@ -52,7 +52,7 @@ pub enum AcknowledgeError {
     NotRenewable,
 }
 
-impl AcknowledgeError {
+impl InvalidAcknowledgement {
     pub fn code(self) -> ErrorCode {
         match self {
             Self::NotDelivered => ErrorCode::InvalidRequest,
@@ -70,11 +70,11 @@ impl Records {
         batches: &[AcknowledgedBatch],
         settings: &ShareSettings,
         now_ms: i64,
-    ) -> Result<Option<u64>, AcknowledgeError> {
+    ) -> Result<Option<u64>, InvalidAcknowledgement> {
         let mut acknowledged_until = i64::MIN;
         for batch in batches.iter().filter(|batch| batch.last_offset >= self.start) {
             if batch.first_offset <= acknowledged_until {
-                return Err(AcknowledgeError::AlreadyAcknowledged);
+                return Err(InvalidAcknowledgement::AlreadyAcknowledged);
             }
             self.check_acquired(member, batch, settings)?;
             acknowledged_until = batch.last_offset;
@@ -109,21 +109,21 @@ impl Records {
         member: &str,
         batch: &AcknowledgedBatch,
         settings: &ShareSettings,
-    ) -> Result<(), AcknowledgeError> {
+    ) -> Result<(), InvalidAcknowledgement> {
         let first = batch.first_offset.max(self.start);
         if self.runs.is_empty() {
-            return Err(AcknowledgeError::NotHeld);
+            return Err(InvalidAcknowledgement::NotHeld);
         }
         if batch.last_offset >= self.next {
-            return Err(AcknowledgeError::NotDelivered);
+            return Err(InvalidAcknowledgement::NotDelivered);
         }
         if batch.acknowledgements.contains(&Acknowledgement::Renew) && !settings.may_renew {
-            return Err(AcknowledgeError::NotRenewable);
+            return Err(InvalidAcknowledgement::NotRenewable);
         }
         let mut expected = first;
         for (first, last, run) in self.runs.within(first, batch.last_offset) {
             if first > expected {
-                return Err(AcknowledgeError::NotHeld);
+                return Err(InvalidAcknowledgement::NotHeld);
             }
             check_run(member, run)?;
             expected = last + 1;
@@ -131,7 +131,7 @@ impl Records {
         if expected > batch.last_offset {
             Ok(())
         } else {
-            Err(AcknowledgeError::NotHeld)
+            Err(InvalidAcknowledgement::NotHeld)
         }
     }
 
@@ -167,20 +167,20 @@ impl Records {
     }
 }
 
-fn check_run(member: &str, run: &OffsetRange) -> Result<(), AcknowledgeError> {
+fn check_run(member: &str, run: &OffsetRange) -> Result<(), InvalidAcknowledgement> {
     match &run.state {
         DeliveryState::Absent => Ok(()),
         DeliveryState::Acquired { member: holder, .. } if Arc::as_ref(holder) != member => {
-            Err(AcknowledgeError::NotHeld)
+            Err(InvalidAcknowledgement::NotHeld)
         }
         DeliveryState::Acquired { .. } if run.acknowledgement.is_some() => {
-            Err(AcknowledgeError::AlreadyAcknowledged)
+            Err(InvalidAcknowledgement::AlreadyAcknowledged)
         }
         DeliveryState::Acquired { .. } => Ok(()),
         DeliveryState::Available
         | DeliveryState::Acknowledged
         | DeliveryState::Archiving(_)
-        | DeliveryState::Archived => Err(AcknowledgeError::NotHeld),
+        | DeliveryState::Archived => Err(InvalidAcknowledgement::NotHeld),
     }
 }
 

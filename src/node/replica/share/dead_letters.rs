@@ -12,7 +12,7 @@ use std::sync::Arc;
 
 use futures::future::BoxFuture;
 
-use super::offset_ranges::{Cause, DeadLetterRange, DeliveryState};
+use super::offset_ranges::{DeadLetterRange, DeliveryState};
 use super::records::Records;
 use crate::partition::Partition;
 

@@ -20,7 +20,7 @@ use parking_lot::Mutex;
 use tokio::sync::{Notify, oneshot};
 use tokio::time::sleep;
 
-use super::acknowledge::{AcknowledgeError, AcknowledgedBatch};
+use super::acknowledge::{AcknowledgedBatch, InvalidAcknowledgement};
 use super::acquire::{AcquireRequest, AcquiredRecords, LogBatch};
 use super::dead_letters::{DeadLetterQueues, DeadLetters};
 use super::partitions::SharePartitions;
@@ -75,7 +75,7 @@ struct Active {
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum AcknowledgeError {
     #[error(transparent)]
-    Refused(#[from] AcknowledgeError),
+    Refused(#[from] InvalidAcknowledgement),
     #[error("Failed to persist the acknowledgement state: {0}.")]
     Unwritten(ErrorCode),
 }
@@ -190,7 +190,7 @@ impl SharePartition {
                     .map(|write| write.map(|number| self.write_until(active, number)))
                     .map_err(AcknowledgeError::from)
             }
-            State::Loading => Err(AcknowledgeError::NotHeld.into()),
+            State::Loading => Err(InvalidAcknowledgement::NotHeld.into()),
             State::Over(error) => Err(AcknowledgeError::Unwritten(*error)),
         };
         async move {

@@ -95,12 +95,12 @@ fn may_set(user: &mut User, kind: i8, name: &str, key: &str, value: &str) -> boo
     is_authorized(user.kafka.call(1, &request).responses[0].error_code)
 }
 
-fn may_write_markers(user: &mut User) -> bool {
+fn may_write_directives(user: &mut User) -> bool {
     may_set(user, BROKER, "", "ottla.balancer.paused", "true")
 }
 
 fn controls(user: &mut User) {
-    let (write, read) = (may_write_markers(user), may_describe_configs(user, BROKER, ""));
+    let (write, read) = (may_write_directives(user), may_describe_configs(user, BROKER, ""));
     user.compare_change("pause-balancer", &json!({"is_paused": false}), write);
     user.compare_change("end-maintenance", &json!({"broker": 3}), write);
     // The preview shows the previous value.
@@ -124,7 +124,7 @@ fn whole_cluster(user: &mut User) {
         assert!(topics.iter().all(|name| !refusal.contains(name)), "{refusal}");
     }
 
-    let request = observe && may_write_markers(user);
+    let request = observe && may_write_directives(user);
     compare_invalid(user, "rebalance", &json!({"scope": {"fill": [99]}}), request);
     for name in ["decommission", "cancel-decommission"] {
         compare_invalid(user, name, &json!({"broker": 99}), request);

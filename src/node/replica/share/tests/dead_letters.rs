@@ -56,7 +56,7 @@ fn rejected_records_are_archived_in_three_steps() {
     assert!(!bench.records.has_no_pending_writes());
     assert_eq!(bench.take(&acquire_request("b", 10), &[(0, 9)]), []);
     let again = bench.acknowledge("a", &[acknowledged(0, 0, &[Accept])]);
-    assert_eq!(again, Err(AcknowledgeError::NotHeld));
+    assert_eq!(again, Err(InvalidAcknowledgement::NotHeld));
 
     bench.records.dead_letters_written();
     assert_eq!(

@@ -11,7 +11,7 @@ use std::sync::Arc;
 use ottla_config::ShareOffsetReset;
 
 use super::acknowledge::Acknowledgement::{Accept, Gap, Reject, Release, Renew};
-use super::acknowledge::{AcknowledgeError, AcknowledgedBatch, Acknowledgement};
+use super::acknowledge::{AcknowledgedBatch, Acknowledgement, InvalidAcknowledgement};
 use super::acquire::{AcquireRequest, AcquiredRecords, LogBatch};
 use super::records::Records;
 use super::settings::ShareSettings;
@@ -93,7 +93,7 @@ impl Bench {
         &mut self,
         member: &str,
         batches: &[AcknowledgedBatch],
-    ) -> Result<Option<u64>, AcknowledgeError> {
+    ) -> Result<Option<u64>, InvalidAcknowledgement> {
         let result = self.records.acknowledge(member, batches, &self.settings, 0);
         self.records.check();
         result
@@ -132,7 +132,7 @@ fn records_are_acquired_once_and_the_start_offset_advances() {
     assert_eq!(bench.take(&acquire_request("c", 7), &found), []);
     assert_eq!(
         bench.acknowledge("b", &[acknowledged(0, 4, &[Accept])]),
-        Err(AcknowledgeError::NotHeld)
+        Err(InvalidAcknowledgement::NotHeld)
     );
     assert_eq!(
         bench.acknowledge("a", &[acknowledged(0, 4, &[Accept])]),
@@ -140,7 +140,7 @@ fn records_are_acquired_once_and_the_start_offset_advances() {
     );
     assert_eq!(
         bench.acknowledge("a", &[acknowledged(4, 5, &[Accept])]),
-        Err(AcknowledgeError::AlreadyAcknowledged)
+        Err(InvalidAcknowledgement::AlreadyAcknowledged)
     );
     assert_eq!(bench.bounds(), (0, 15));
     assert_eq!(bench.write(true), [(0, 4, 2, 1)]);
@@ -159,7 +159,7 @@ fn records_are_acquired_once_and_the_start_offset_advances() {
     assert_eq!(bench.acknowledge("a", &[acknowledged(0, 9, &[Accept])]), Ok(None));
     assert_eq!(
         bench.acknowledge("a", &[acknowledged(15, 15, &[Accept])]),
-        Err(AcknowledgeError::NotHeld)
+        Err(InvalidAcknowledgement::NotHeld)
     );
 }
 
@@ -169,7 +169,7 @@ fn invalid_acknowledgements_change_nothing() {
     bench.take(&acquire_request("a", 10), &[(0, 9)]);
     let each = [Accept, Accept, Release, Release, Reject];
     let refused = bench.acknowledge("a", &[acknowledged(0, 4, &each), acknowledged(5, 10, &[Accept])]);
-    assert_eq!(refused, Err(AcknowledgeError::NotDelivered));
+    assert_eq!(refused, Err(InvalidAcknowledgement::NotDelivered));
     assert_eq!(bench.write(true), []);
     assert_eq!(bench.acknowledge("a", &[acknowledged(0, 4, &each)]), Ok(Some(0)));
     assert_eq!(bench.write(true), [(0, 1, 2, 1), (2, 3, 0, 1), (4, 4, 4, 1)]);
@@ -210,7 +210,7 @@ fn acquisition_locks_can_be_renewed() {
     bench.settings.may_renew = false;
     assert_eq!(
         bench.acknowledge("a", &renew),
-        Err(AcknowledgeError::NotRenewable)
+        Err(InvalidAcknowledgement::NotRenewable)
     );
 }
 
@@ -319,7 +319,10 @@ fn a_coordinator_that_remembers_gaps_has_them_given_out() {
     assert_eq!(bench.records.next_read_offset(&bench.settings), Some(5));
     // These records were acquired from the previous leader, and the acquisition is lost.
     for lost in [acknowledged(5, 9, &[Accept]), acknowledged(20, 24, &[Accept])] {
-        assert_eq!(bench.acknowledge("a", &[lost]), Err(AcknowledgeError::NotHeld));
+        assert_eq!(
+            bench.acknowledge("a", &[lost]),
+            Err(InvalidAcknowledgement::NotHeld)
+        );
     }
     let found = [(0, 9), (10, 19), (20, 24), (28, 39)];
     let taken = bench.take(&acquire_request("a", 500), &found);
