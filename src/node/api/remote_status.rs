@@ -7,12 +7,16 @@ use ottla_replica::remote::{RemoteWait, WaitKind};
 use ottla_wire::repair::{self, RemoteTopic};
 
 pub(crate) fn topics(replicas: &ReplicaManager, is_visible: impl Fn(&str) -> bool) -> Vec<RemoteTopic> {
-    let led = replicas
-        .all()
-        .into_iter()
-        .filter(|partition| partition.is_leader());
-    let parts = led.filter_map(|partition| {
+    let parts = replicas.all().into_iter().filter_map(|partition| {
         let (stats, name) = (partition.remote_stats()?, partition.name());
+        let error = stats.failure().map(|error| format!("{name}: {error}"));
+        if !partition.is_leader() {
+            return partition.lacks_uncopied_records().then(|| RemoteTopic {
+                topic: name.topic.to_string(),
+                error,
+                ..RemoteTopic::default()
+            });
+        }
         Some(RemoteTopic {
             topic: name.topic.to_string(),
             partitions: 1,
@@ -21,7 +25,7 @@ pub(crate) fn topics(replicas: &ReplicaManager, is_visible: impl Fn(&str) -> boo
             remote_segments: stats.segments,
             copy_lag_bytes: stats.copy_lag_bytes,
             is_closed: partition.log().config().max_message_bytes == 0,
-            error: stats.failure().map(|error| format!("{name}: {error}")),
+            error,
             waits: Vec::new(),
         })
     });

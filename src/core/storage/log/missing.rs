@@ -225,10 +225,7 @@ impl Log {
             && let Some((size, end_offset)) = self.extent_of(segment)
             && (segment.next_offset()?..end_offset) == gap
         {
-            let (mut all, mut own) = (
-                self.damaged_ranges.load().to_vec(),
-                self.damage_in(segment),
-            );
+            let (mut all, mut own) = (self.damaged_ranges.load().to_vec(), self.damage_in(segment));
             own.push(damaged(segment, size..size, gap));
             merge(&mut all, segment, own);
             self.set_damaged_ranges(all);

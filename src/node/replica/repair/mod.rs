@@ -207,16 +207,20 @@ impl Partition {
     /// replica has returned the first missing batch, and returns if no available replica has the records. Another leader would be no
     /// better, and a smaller ISR could stop the producers.
     pub(crate) fn is_incomplete(&self, state: &image::Partition) -> bool {
-        let log = self.log();
-        if self.repair.lacks_uncopied_records.load(Ordering::Acquire) && log.config().remote.is_some() {
+        if self.lacks_uncopied_records() {
             return true;
         }
-        log.missing_segment().is_some()
+        self.log().missing_segment().is_some()
             && (self.repair.has_source.load(Ordering::Acquire) || !state.isr.contains(&self.cluster.node_id))
             && {
                 let last_round = self.repair.last_round.lock();
                 last_round.lost.is_empty() && !last_round.is_waiting
             }
+    }
+
+    /// See [`Self::set_lacks_uncopied_records`].
+    pub fn lacks_uncopied_records(&self) -> bool {
+        self.repair.lacks_uncopied_records.load(Ordering::Acquire) && self.log().config().remote.is_some()
     }
 
     /// Records whether an in-sync replica has records that are neither on the disk of this one nor in remote storage. This replica
