@@ -123,9 +123,9 @@ mod tests {
     /// Returns the files that the page `path` links to, or that the module `path` imports before it runs.
     fn dependencies(path: &str) -> Vec<String> {
         let text = str::from_utf8(file(path).plain).unwrap();
-        let markers = [" href=\"", " src=\"", " from \"", "import.meta.resolve(\""];
+        let prefixes = [" href=\"", " src=\"", " from \"", "import.meta.resolve(\""];
         let lines = text.lines().filter(|line| !line.trim_start().starts_with('*'));
-        let links = lines.flat_map(|line| markers.iter().filter_map(move |marker| line.split_once(marker)));
+        let links = lines.flat_map(|line| prefixes.iter().filter_map(move |prefix| line.split_once(prefix)));
         let links = links.filter_map(|(_, rest)| rest.split('"').next());
         let links = links.filter(|link| path == "index.html" || link.starts_with('.'));
         links.map(|link| resolve(path, link)).collect()

@@ -149,7 +149,7 @@ fn a_broker_is_filled_and_another_one_is_removed() {
         json!([{"broker": 4, "log_dir": null, "steps": ["Stop the broker. The cluster then unregisters it."]}])
     );
     assert_eq!(
-        cluster.page.get("cluster").json()["brokers"][2]["markers"]["is_draining"],
+        cluster.page.get("cluster").json()["brokers"][2]["directives"]["is_draining"],
         true
     );
     cluster.nodes[3].close();
@@ -283,7 +283,7 @@ fn maintenance_moves_the_leaders_and_locks_the_other_replicas() {
     assert_eq!(preview["command"], "ottla broker maintenance begin 4 --for=3600s");
     wait_until_led(&[&cluster.nodes[2]], &topic, 3, &[2, 3, 4]);
     let brokers = cluster.page.get("cluster").json()["brokers"].clone();
-    let until_ms = |index: usize| &brokers[index]["markers"]["maintenance_until_ms"];
+    let until_ms = |index: usize| &brokers[index]["directives"]["maintenance_until_ms"];
     assert!(until_ms(2).is_string() && until_ms(1).is_null(), "{brokers}");
     cluster.refuse(
         "begin-maintenance",
@@ -314,7 +314,7 @@ fn a_log_directory_is_emptied_and_used_again() {
             && disk(&mut page)["state"] == "cordoned"
     });
     assert_eq!(
-        page.get("cluster").json()["brokers"][0]["markers"]["draining_dirs"],
+        page.get("cluster").json()["brokers"][0]["directives"]["draining_dirs"],
         json!([drained])
     );
     apply(&mut page, "cancel-decommission", &change);

@@ -107,7 +107,7 @@ fn controls(user: &mut User) {
     let automate = write && read && user.may_describe_cluster();
     user.compare_change("automate-balancer", &json!({"kinds": []}), automate);
     if user.may_describe_cluster() {
-        let markers = user.page.get("cluster").json()["brokers"][0]["markers"].clone();
+        let markers = user.page.get("cluster").json()["brokers"][0]["directives"].clone();
         user.compare("cluster", !markers.is_null(), read);
     }
 }

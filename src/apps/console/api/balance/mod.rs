@@ -120,15 +120,15 @@ pub fn own_configs(call: &Call) -> Vec<(String, String)> {
 /// The maintenance and the decommissions of a broker.
 #[derive(Default, Serialize)]
 #[cfg_attr(test, derive(schemars::JsonSchema))]
-pub struct BrokerMarkers {
+pub struct BrokerDirectives {
     maintenance_until_ms: Option<i64>,
     is_draining: bool,
     draining_dirs: Vec<String>,
 }
 
-/// Returns the markers by node. The caller must check DescribeConfigs on the cluster.
-pub fn broker_markers(call: &Call) -> BTreeMap<i32, BrokerMarkers> {
-    let mut all = BTreeMap::<i32, BrokerMarkers>::new();
+/// Returns the directives by node. The caller must check DescribeConfigs on the cluster.
+pub fn broker_directives(call: &Call) -> BTreeMap<i32, BrokerDirectives> {
+    let mut all = BTreeMap::<i32, BrokerDirectives>::new();
     for (name, value) in own_configs(call) {
         match Directive::parse(&name) {
             Some(Directive::Drain(id)) => all.entry(id).or_default().is_draining = true,

@@ -11,7 +11,7 @@ use ottla_metadata::features::{METADATA_VERSION, MetadataVersion};
 use serde::{Deserialize, Serialize};
 
 use super::{is_fenced, on_cluster};
-use crate::api::balance::{BrokerMarkers, broker_markers};
+use crate::api::balance::{BrokerDirectives, broker_directives};
 use crate::error::{Code, Error};
 use crate::router::{Access, Call, Change, Difference, NoInput, Preview, Route, command};
 
@@ -68,7 +68,7 @@ struct Broker {
     #[serde(flatten)]
     load: Load,
     /// `None` without DescribeConfigs on the cluster.
-    markers: Option<BrokerMarkers>,
+    directives: Option<BrokerDirectives>,
 }
 
 #[derive(Serialize)]
@@ -110,9 +110,9 @@ fn brokers(call: &Call) -> Brokers {
             load.electable += usize::from(rank == 0 && is_in_sync && !is_leader && partition.has_leader());
         }
     }
-    let mut markers = call
+    let mut directives = call
         .allows_on_cluster(DescribeConfigs)
-        .then(|| broker_markers(call));
+        .then(|| broker_directives(call));
     let brokers = image.brokers.values().map(|broker| {
         let endpoints = broker.endpoints.iter().map(|endpoint| {
             let (host, port) = (endpoint.host.clone(), endpoint.port);
@@ -128,7 +128,7 @@ fn brokers(call: &Call) -> Brokers {
             },
             endpoints: endpoints.collect(),
             load: loads.remove(&broker.id).unwrap_or_default(),
-            markers: (markers.as_mut()).map(|all| all.remove(&broker.id).unwrap_or_default()),
+            directives: (directives.as_mut()).map(|all| all.remove(&broker.id).unwrap_or_default()),
         }
     });
     let allowed = OPERATIONS

@@ -69,13 +69,13 @@ function Unregister({ broker: { id, replicas }, denied }) {
 }
 
 /** @param {TabProps} props */
-function Actions({ broker: { id, markers }, deniedBalancing: denied }) {
-  const maintenance = markers?.maintenance_until_ms
+function Actions({ broker: { id, directives }, deniedBalancing: denied }) {
+  const maintenance = directives?.maintenance_until_ms
     ? html`<${Action} id="end-maintenance" icon="play" text="End maintenance" denied=${denied}>
         <${EndMaintenance} broker=${id} /><//>`
     : html`<${Action} id="maintenance" icon="pause" text="Begin maintenance" denied=${denied}>
         <${BeginMaintenance} broker=${id} /><//>`;
-  const decommission = markers?.is_draining
+  const decommission = directives?.is_draining
     ? html`<${Action} id="cancel-decommission" icon="close" text="Cancel decommission" denied=${denied}>
         <${CancelDecommission} broker=${id} /><//>`
     : html`<${Action} id="decommission" icon="logout" text="Decommission" denied=${denied}>
@@ -84,15 +84,15 @@ function Actions({ broker: { id, markers }, deniedBalancing: denied }) {
 }
 
 /** @param {TabProps} props */
-function Markers({ broker: { markers, replicas } }) {
+function Directives({ broker: { directives, replicas } }) {
   const progress = html`<a href=${href(["balance"])}>Balance</a> shows the ${replicas ? "progress" : "remaining steps"}.`;
   return html`
     ${
-      markers?.maintenance_until_ms &&
-      html`<${Notice} title="In maintenance.">It ends at <${Time} ms=${markers.maintenance_until_ms} />.<//>`
+      directives?.maintenance_until_ms &&
+      html`<${Notice} title="In maintenance.">It ends at <${Time} ms=${directives.maintenance_until_ms} />.<//>`
     }
     ${
-      markers?.is_draining &&
+      directives?.is_draining &&
       html`<${Notice} title="Being decommissioned.">It has ${plural(replicas, "replica")} left. ${progress}<//>`
     }`;
 }
@@ -110,7 +110,7 @@ export default function Broker({ broker: id, tab }) {
       ${broker.rack && html`<${Badge}>rack ${broker.rack}<//>`}`;
   const content = () =>
     props
-      ? html`<${Markers} ...${props} /><${Figures} ...${props} />
+      ? html`<${Directives} ...${props} /><${Figures} ...${props} />
         <${Tabs} label="Broker" tabs=${brokerTabs} base=${["cluster", "brokers", id]} current=${tab} props=${props} />`
       : html`<${Empty} icon="search" title="Not found"><p>The cluster has no broker ${id}.</p><//>`;
   return html`

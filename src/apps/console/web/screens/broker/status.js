@@ -45,8 +45,8 @@ const DISK_COLUMNS = [
 ];
 
 /** @param {{disks: Api.Directory[]} & import("../broker.js").TabProps} props */
-function Disks({ disks, broker: { id, markers }, deniedBalancing: denied }) {
-  const rows = disks.map((disk) => ({ ...disk, isDraining: markers?.draining_dirs.includes(disk.path) }));
+function Disks({ disks, broker: { id, directives }, deniedBalancing: denied }) {
+  const rows = disks.map((disk) => ({ ...disk, isDraining: directives?.draining_dirs.includes(disk.path) }));
   const action = (/** @type {Disk} */ { path, isDraining }) =>
     isDraining
       ? html`<${Action} id="keep:${path}" kind="quiet" icon="close" label="Cancel the decommission of ${path}"

@@ -51,8 +51,8 @@ export function BrokerState({ broker, health }) {
   if (health?.problems.some(({ kind, nodes }) => kind === "unresponsive" && nodes.includes(broker.id)))
     return html`<${Badge} tone="bad">No response<//>`;
   if (broker.out_of_sync) return html`<${Badge} tone="warn">${broker.out_of_sync} out of sync<//>`;
-  if (broker.markers?.is_draining) return html`<${Badge} tone="info">Decommissioning<//>`;
-  if (broker.markers?.maintenance_until_ms) return html`<${Badge} tone="info">Maintenance<//>`;
+  if (broker.directives?.is_draining) return html`<${Badge} tone="info">Decommissioning<//>`;
+  if (broker.directives?.maintenance_until_ms) return html`<${Badge} tone="info">Maintenance<//>`;
   return html`<${Status} tone="good">Active<//>`;
 }
 
