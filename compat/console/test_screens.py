@@ -44,11 +44,13 @@ def tour(visitor, screens):
             yield tab.get_attribute("href")
 
 
+@pytest.mark.ci
 def test_the_list_of_screens_is_complete(visit):
     links = visit(DESKTOP).log_in("admin").page.get_by_role("navigation", name="Console").get_by_role("link")
     assert sorted(link.get_attribute("href") for link in links.all()) == sorted(SIDEBAR)
 
 
+@pytest.mark.ci
 def test_each_screen(ctx, admin):
     faults = {}
     for name in tour(admin, SIDEBAR + DETAILS):
@@ -57,6 +59,7 @@ def test_each_screen(ctx, admin):
     assert not any(faults.values()), "\n".join(f"{name}: {fault}" for name, found in faults.items() for fault in found)
 
 
+@pytest.mark.ci
 def test_no_password_reaches_the_browser(visit):
     """The connector and the console's own settings contain the password."""
     visitor = visit().log_in("admin")
@@ -65,6 +68,7 @@ def test_no_password_reaches_the_browser(visit):
         assert key in text and PASSWORD not in text and "node-secret" not in text, path
 
 
+@pytest.mark.ci
 def test_hidden_names(visit):
     """A user that may read one topic receives no name of another topic, group, client or connector."""
     visitor = visit().log_in("alice")

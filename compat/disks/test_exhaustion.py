@@ -144,6 +144,7 @@ def test_broker_without_descriptors(ctx, controller):
     expect_eq(write(sick, "single"), 1, "offset")
 
 
+@pytest.mark.ci
 def test_idle_segments_are_closed_for_connections(ctx):
     broker = ctx.new_broker({"log.initial.task.delay.ms": NEVER_MS, "replica.high.watermark.checkpoint.interval.ms": NEVER_MS})
     create(broker, "orders", *[(1,)] * 50)
@@ -157,6 +158,7 @@ def test_idle_segments_are_closed_for_connections(ctx):
         expect_eq(write(broker, "orders"), 1, "offset")
 
 
+@pytest.mark.ci
 def test_follower_cannot_connect(ctx):
     """A restarted follower returns to the ISR, although the leader cannot accept its connection."""
     cluster = Cluster(ctx, kind="ottla", settings=NO_TIMEOUTS)
@@ -313,6 +315,7 @@ def test_repair_waits_for_space(ctx):
         eventually(lambda: segment.exists() and segment.read_bytes() == original, "the segment is repaired", timeout_s=90)
 
 
+@pytest.mark.ci
 @pytest.mark.parametrize("finder", ["consumer", "recovery", "scrubber"])
 def test_unreadable_sector(ctx, finder):
     """A replica replaces a segment with a sector that fails with EIO, and its log directory stays online."""
@@ -336,6 +339,7 @@ def test_unreadable_sector(ctx, finder):
         eventually(is_repaired, "the segment is repaired")
 
 
+@pytest.mark.ci
 def test_new_replicas_avoid_a_full_directory(ctx):
     broker = ctx.new_broker(log_dirs=2)
     with on_own_disk(ctx, broker, index=1) as disk:

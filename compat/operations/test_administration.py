@@ -98,6 +98,7 @@ def can_log_in(node, user, password, extensions=""):
 # Placement
 
 
+@pytest.mark.ci
 def test_placement_during_maintenance(ctx):
     """Topics and partitions get all their replicas while a broker is stopped for maintenance."""
     cluster = Cluster(ctx, 2)
@@ -110,6 +111,7 @@ def test_placement_during_maintenance(ctx):
         cluster.wait_for(topic, 1, replicas=[1, 2], isr=[1])
 
 
+@pytest.mark.ci
 @pytest.mark.slow
 def test_leaders_in_racks(ctx):
     """All brokers of all racks lead partitions of a new topic."""
@@ -123,6 +125,7 @@ def test_leaders_in_racks(ctx):
     assert sorted({replicas[0] for replicas in assignments}) == [1, 2, 3, 4], "preferred leaders"
 
 
+@pytest.mark.ci
 @pytest.mark.slow
 def test_spread_failover(ctx):
     """The partitions of a failed broker are taken over by all other brokers."""
@@ -140,6 +143,7 @@ def test_spread_failover(ctx):
 # Quotas
 
 
+@pytest.mark.ci
 @pytest.mark.slow
 def test_forwarded_quota(ctx):
     """The controller mutation quota of one user covers all forwarded changes, and delays no other user."""
@@ -157,6 +161,7 @@ def test_forwarded_quota(ctx):
 # Reassignments and elections
 
 
+@pytest.mark.ci
 @pytest.mark.slow
 def test_redirected_increase(ctx):
     """A running increase of the replication factor is redirected by a request that must not change the factor (KIP-860)."""
@@ -170,6 +175,7 @@ def test_redirected_increase(ctx):
     cluster.wait_for("t", replicas=[1, 2], isr=[1, 2])
 
 
+@pytest.mark.ci
 @pytest.mark.slow
 def test_lost_broker(ctx):
     """A partition whose only broker is lost and unregistered gets a new replica with an unclean election."""
@@ -249,6 +255,7 @@ def test_many_reassignments(ctx):
 # Requests to controllers, and large requests
 
 
+@pytest.mark.ci
 @pytest.mark.slow
 def test_address_of_absent_voter(ctx):
     """The description of the quorum has the address of a voter that has never started."""

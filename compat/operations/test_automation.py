@@ -53,6 +53,7 @@ def expect_replication(cluster, topic="new"):
     cluster.write(topic, "v")
 
 
+@pytest.mark.ci
 def test_controller_settings(ctx):
     """Settings and log levels of a dedicated controller are changed through its listener (KIP-919)."""
     cluster = Cluster(ctx, 1)
@@ -91,6 +92,7 @@ def test_dynamic_provider(ctx):
     cluster.write("followed", "v")
 
 
+@pytest.mark.ci
 @pytest.mark.slow
 def test_generated_settings(ctx):
     """Nodes use client certificates, mapping rules, config providers and listener names with ports."""
@@ -117,6 +119,7 @@ def test_generated_settings(ctx):
     assert sorted(broker["Rack"] for broker in cluster.any.call("Metadata", Topics=[])["Brokers"]) == ["zone-1", "zone-2"], "racks"
 
 
+@pytest.mark.ci
 @pytest.mark.slow
 def test_wildcard_with_ipv6(ctx):
     """Listeners on 0.0.0.0 are reachable if the host names only have IPv6 addresses."""
@@ -128,6 +131,7 @@ def test_wildcard_with_ipv6(ctx):
     expect_replication(cluster)
 
 
+@pytest.mark.ci
 @pytest.mark.slow
 def test_ipv6_literals(ctx):
     """Dynamic voters and brokers advertise IPv6 addresses, which their certificates contain."""
@@ -178,6 +182,7 @@ def test_renewed_authority(ctx):
     cluster.write("new", "replaced")
 
 
+@pytest.mark.ci
 def test_added_listener(ctx):
     """Replicas on brokers that do not have a new listener yet are offline for its clients."""
     cluster = Cluster(ctx, 2, start=False)
@@ -222,6 +227,7 @@ def test_long_session(ctx):
     eventually(lambda: replacement.stored("new") == ["v"], "the replacement has the record")
 
 
+@pytest.mark.ci
 @pytest.mark.slow
 def test_uncontrolled_shutdown(ctx):
     """A broker without controlled shutdown stops cleanly within the grace period while the controller hangs."""

@@ -69,6 +69,7 @@ def test_without_changes_during_the_backup(ctx):
     expect_working(cluster, ["a", "b"])
 
 
+@pytest.mark.ci
 @pytest.mark.slow
 def test_controllers_last(ctx):
     """With the recommended order, the cluster has the latest records of any replica, and the latest topics."""

@@ -153,6 +153,7 @@ def test_driver_killed_after_each_write(ctx):
     assert writes > 8 and configs(cluster) == before
 
 
+@pytest.mark.ci
 def test_stale_list(ctx):
     """The plan and the status name a topic whose leftover list of throttled replicas the new rates activate."""
     cluster = start(ctx, 2)
@@ -319,6 +320,7 @@ def test_reused_id(ctx):
     assert replicas(cluster)[4] >= 6
 
 
+@pytest.mark.ci
 def test_rate_below_writes(ctx):
     """A move completes although producers write faster than its rate."""
     cluster = start(ctx, 2)
@@ -328,6 +330,7 @@ def test_rate_below_writes(ctx):
     assert producer.process.poll() is None and cluster.state("t").isr == [1, 2]
 
 
+@pytest.mark.ci
 def test_other_tool(ctx):
     """The moves and throttles of kafka-reassign-partitions stay as they are during a drain, and it lists the moves of both."""
     cluster = start(ctx, 4)

@@ -158,6 +158,7 @@ def test_remove_dir_with_metadata(ctx, brokers, controllers):
         run(cluster, "broker", "maintenance", "begin", 2, "--wait")
 
 
+@pytest.mark.ci
 def test_lower_factor_with_dead_broker(ctx):
     """kafkactl#256: the factor is lowered while a broker is down."""
     cluster = start(ctx, 3)
@@ -170,6 +171,7 @@ def test_lower_factor_with_dead_broker(ctx):
     expect_configs(cluster, before)
 
 
+@pytest.mark.ci
 def test_drain_beside_dead_broker(ctx):
     """kafka#21114: a replica that neither leaves nor joins is offline."""
     cluster = start(ctx, 4)

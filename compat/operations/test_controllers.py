@@ -39,6 +39,7 @@ def look_up(node, topic, **options):
     return node.call("Metadata", Topics=[{"Name": topic}], AllowAutoTopicCreation=True, **options)["Topics"][0]
 
 
+@pytest.mark.ci
 def test_elr_and_broker_min_isr(ctx):
     """Enabling ELR removes the min.insync.replicas of single brokers (KIP-966)."""
     cluster = Cluster(ctx, 2, start=False)
@@ -76,6 +77,7 @@ def test_elr_disabled(ctx):
     cluster.expect_values("t", ["v"])
 
 
+@pytest.mark.ci
 @pytest.mark.ottla
 @pytest.mark.slow
 def test_elr_disabled_and_new_disk(ctx):
@@ -87,6 +89,7 @@ def test_elr_disabled_and_new_disk(ctx):
     cluster.expect_values("t", ["v"])
 
 
+@pytest.mark.ci
 @pytest.mark.ottla
 @pytest.mark.slow
 def test_elr_enabled_again(ctx):
@@ -106,6 +109,7 @@ def test_elr_enabled_again(ctx):
     cluster.expect_values("t", ["v"])
 
 
+@pytest.mark.ci
 @pytest.mark.slow
 def test_unregistered_voter(ctx):
     """Features are not upgraded until every voter has registered (KIP-919)."""
@@ -120,6 +124,7 @@ def test_unregistered_voter(ctx):
     eventually(lambda: succeeded(update_feature(cluster, "transaction.version", 2)), "the feature is upgraded", 30)
 
 
+@pytest.mark.ci
 def test_auto_creation_defaults(ctx):
     """Automatically created topics get the num.partitions and default.replication.factor of the broker (KIP-1211)."""
     cluster = Cluster(ctx, 2, settings=AUTO_CREATION, start=False)

@@ -192,6 +192,7 @@ def test_load_below_min_isr(ctx):
     eventually(lambda: cluster.committed("uncommitted", "t") == 3, "the last record takes effect when the follower has it", 30)
 
 
+@pytest.mark.ci
 @pytest.mark.slow
 def test_compacted_consumer_group(ctx):
     """Members of a consumer group keep their partitions when a compacted offsets partition moves (KAFKA-19857)."""

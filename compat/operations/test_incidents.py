@@ -137,6 +137,7 @@ def test_full_disks(ctx):
         cluster.write("t", "after")
 
 
+@pytest.mark.ci
 @pytest.mark.ottla
 @pytest.mark.slow
 def test_negative_offset(ctx):

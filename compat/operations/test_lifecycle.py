@@ -93,6 +93,7 @@ def test_stopped_before_registration(ctx):
     expect_clean_stop(old)
 
 
+@pytest.mark.ci
 @pytest.mark.slow
 def test_old_volume(ctx):
     """An unregistered broker returns with its old volume after its topics were deleted."""
@@ -163,6 +164,7 @@ def test_slow_catch_up(ctx):
     node.format().start()
 
 
+@pytest.mark.ci
 @pytest.mark.slow
 def test_startup_limit(ctx):
     """A broker without a controller gives up after server.max.startup.time.ms."""
@@ -172,6 +174,7 @@ def test_startup_limit(ctx):
     assert node.process.returncode == 1, "exit code"
 
 
+@pytest.mark.ci
 def test_unadvertised_listener(ctx):
     """Clients are not directed to a listener that is missing from advertised.listeners."""
     cluster = two_brokers(ctx, start=False)
@@ -181,6 +184,7 @@ def test_unadvertised_listener(ctx):
     assert [broker["NodeId"] for broker in cluster[1].call("Metadata", "alice", Topics=[])["Brokers"]] == [1], "brokers"
 
 
+@pytest.mark.ci
 def test_ephemeral_port(ctx):
     """A listener that is advertised with port 0 is reachable at its actual port."""
     cluster = two_brokers(ctx, start=False)
@@ -190,6 +194,7 @@ def test_ephemeral_port(ctx):
     cluster.wait_for("t", isr=[1, 2])
 
 
+@pytest.mark.ci
 @pytest.mark.slow
 def test_absolute_names(ctx):
     """Nodes have host names with a trailing dot, and certificates with only a common name."""
@@ -208,6 +213,7 @@ def test_absolute_names(ctx):
 # Stop
 
 
+@pytest.mark.ci
 @pytest.mark.slow
 def test_no_controlled_shutdown(ctx):
     """A broker without controlled shutdown does not wait for a broker that hangs."""
@@ -231,6 +237,7 @@ def test_repeated_sigterm(ctx):
     expect_clean_stop(cluster[1])
 
 
+@pytest.mark.ci
 def test_sighup(ctx):
     """SIGHUP stops a node cleanly."""
     node = with_default_signals(ctx)[1]
@@ -238,6 +245,7 @@ def test_sighup(ctx):
     expect_clean_stop(node)
 
 
+@pytest.mark.ci
 def test_sigquit(ctx):
     """A node continues after SIGQUIT, with which operators request a thread dump."""
     cluster = with_default_signals(ctx)
@@ -249,6 +257,7 @@ def test_sigquit(ctx):
 # Dynamic settings
 
 
+@pytest.mark.ci
 def test_thread_counts(ctx):
     """A cluster-wide thread count is compared with that of the broker, not of the controller."""
     cluster = Cluster(ctx, 1, start=False)
@@ -258,6 +267,7 @@ def test_thread_counts(ctx):
     assert set_config(cluster[1].call, "", "num.replica.fetchers", 17)["ErrorCode"], "the broker accepted more than twice its threads"
 
 
+@pytest.mark.ci
 @pytest.mark.slow
 def test_no_connections(ctx):
     """A broker ignores a max.connections of 0 that was sent to the controller directly."""
@@ -269,6 +279,7 @@ def test_no_connections(ctx):
     stays(lambda: cluster[1].call("Metadata", wait_s=10, Topics=[]), "the broker accepts connections", 3)
 
 
+@pytest.mark.ci
 @pytest.mark.ottla
 def test_invalid_default(ctx):
     """The controller does not replace a default of the cluster with an invalid value."""
@@ -277,6 +288,7 @@ def test_invalid_default(ctx):
         assert set_config(cluster[101].call_controller, "", key, value)["ErrorCode"], f"the controller accepted {key}={value}"
 
 
+@pytest.mark.ci
 def test_cordoning_at_controller(ctx):
     """The controller uncordons directories of a stopped broker, but cordons none (KIP-1066)."""
     cluster = Cluster(ctx, 1, log_dirs=3)
@@ -289,6 +301,7 @@ def test_cordoning_at_controller(ctx):
         succeeded(set_config(cluster[101].call_controller, 1, "cordoned.log.dirs", value))
 
 
+@pytest.mark.ci
 @pytest.mark.slow
 def test_dynamic_users(ctx):
     """A SASL listener keeps the users of the file if a dynamic login module is stored."""

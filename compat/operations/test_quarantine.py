@@ -42,6 +42,7 @@ def accept_a_loss(ctx):
     return cluster, original
 
 
+@pytest.mark.ci
 def test_restore_a_segment(ctx):
     """The steps of docs/operating/lost-records.md undo an accepted loss, after the operator has corrected the file in the quarantine."""
     cluster, original = accept_a_loss(ctx)
@@ -74,6 +75,7 @@ def test_apache_kafka_starts_with_a_quarantine(ctx):
     assert paths and [row["path"] for row in quarantine(cluster)] == paths
 
 
+@pytest.mark.ci
 def test_merged_segments_return(ctx):
     """Segments from before a compaction are copied into the directories of all replicas. No replica loses a key."""
     cluster = Cluster(ctx, 3)
@@ -96,6 +98,7 @@ def test_merged_segments_return(ctx):
     assert {(row["broker"], row["reason"]) for row in quarantine(cluster)} == {(1, "overlap"), (2, "overlap")}
 
 
+@pytest.mark.ci
 @pytest.mark.parametrize("is_running", [True, False])
 @pytest.mark.parametrize("index", [0, 1, 3])
 def test_segment_is_removed(ctx, index, is_running):
@@ -116,6 +119,7 @@ def test_segment_is_removed(ctx, index, is_running):
         eventually(lambda node_id=node_id: cluster[node_id].read("t") == ([*LARGE, "new"], 0), f"broker {node_id} serves all records")
 
 
+@pytest.mark.ci
 def test_first_segment_is_removed_from_all_replicas(ctx):
     """The operator frees space on all stopped brokers. The log starts later, as in Apache Kafka."""
     cluster = Cluster(ctx, 3)

@@ -29,6 +29,7 @@ def test_registrations(ctx):
     stays(lambda: count() == settled, "no controller registers again", 5)
 
 
+@pytest.mark.ci
 def test_first_node_without_disk(ctx):
     """The first node of a grown cluster does not found another one when it starts without its disk."""
     cluster = Cluster(ctx, 3, 0, is_dynamic=True, start=False)
@@ -193,6 +194,7 @@ def test_wrong_cluster_id(ctx):
     eventually(lambda: node.stored(METADATA), "the voter replicates the log")
 
 
+@pytest.mark.ci
 def test_unregistered(ctx):
     """A running broker that is unregistered by mistake returns with its records after a restart."""
     cluster = Cluster(ctx, 3)

@@ -62,6 +62,7 @@ def test_recreated(ctx):
     assert [cluster[2].replica_dir("t", partition) for partition in (1, 2)] == [None, None], "directories of the old topic"
 
 
+@pytest.mark.ci
 def test_offsets_of_deleted_topic(ctx):
     """The offsets of a topic are deleted with it, although the group coordinator was down."""
     cluster = Cluster(ctx, 3)
@@ -168,6 +169,7 @@ def test_retry_after_compaction(ctx):
     assert [value for value in cluster[2].read("t")[0] if value != "later"] == ["second"], "values"
 
 
+@pytest.mark.ci
 def test_deleted_while_moving(ctx):
     """A topic is deleted during its reassignment."""
     cluster = Cluster(ctx)
@@ -198,6 +200,7 @@ def test_fewer_replicas(ctx):
     cluster.expect_values("t", ["v"])
 
 
+@pytest.mark.ci
 def test_lowered_limits(ctx):
     """A follower copies batches that are larger than the current limits."""
     cluster = Cluster(ctx, 3, settings={"replica.fetch.max.bytes": 1000, "replica.fetch.response.max.bytes": 1000})
@@ -210,6 +213,7 @@ def test_lowered_limits(ctx):
         assert [len(value) for value in cluster[3].stored("t", partition)] == [1_500_000, 5], "sizes of the records"
 
 
+@pytest.mark.ci
 def test_delete_records_without_follower(ctx):
     """DeleteRecords succeeds while a follower is down, and the follower applies it when it returns."""
     cluster = Cluster(ctx, 3)
@@ -225,6 +229,7 @@ def test_delete_records_without_follower(ctx):
     assert cluster.offsets("t") == (4, 6), "offsets"
 
 
+@pytest.mark.ci
 def test_moving_coordinator(ctx):
     """A member of a group stays in it while its coordinator moves to other brokers."""
     cluster = Cluster(ctx)
@@ -255,6 +260,7 @@ def expect_next_transaction(cluster, producer):
     cluster.expect_values("t", ["first", "second"])
 
 
+@pytest.mark.ci
 def test_markers_without_partition(ctx):
     """A transaction completes if one of its topics is deleted."""
     cluster = Cluster(ctx, 2)

@@ -38,6 +38,7 @@ def lagging_follower(cluster):
     cluster.wait_for("t", leader=-1)
 
 
+@pytest.mark.ci
 def test_min_isr(ctx):
     """A new cluster-wide min.insync.replicas applies to existing topics."""
     cluster = Cluster(ctx, 3)
@@ -83,6 +84,7 @@ def test_unclean_below_start(ctx):
     cluster.expect_values("t", ["new", "newer"], offset=1)
 
 
+@pytest.mark.ci
 def test_consumer_after_truncation(ctx):
     """A running console consumer skips no records after an unclean election (KIP-320)."""
     cluster = Cluster(ctx, 3)
@@ -123,6 +125,7 @@ def test_retention_at_start(ctx):
     cluster.expect_values("forever", ["v"])
 
 
+@pytest.mark.ci
 def test_connection_limit(ctx):
     """Clients that exhaust max.connections do not keep followers from connecting."""
     cluster = Cluster(ctx, 3, settings={"max.connections": 20})
@@ -206,6 +209,7 @@ def test_enable_authorizer(ctx):
     assert cluster.leader("t").produce("t", _records.encode(["v"]), user="bob")["ErrorCode"] == TOPIC_AUTHORIZATION_FAILED, "error code"
 
 
+@pytest.mark.ci
 def test_forwarded(ctx):
     """The controller authorizes forwarded requests with the user and the address of the client."""
     cluster = Cluster(ctx, 2)
@@ -218,6 +222,7 @@ def test_forwarded(ctx):
         assert response["Topics"][0]["ErrorCode"] == code, f"error code for {user} and {topic}"
 
 
+@pytest.mark.ci
 def test_acls_at_start(ctx):
     """A restarted broker applies the ACLs before it accepts clients."""
     cluster = Cluster(ctx, 2, settings={"allow.everyone.if.no.acl.found": "true"})
@@ -258,6 +263,7 @@ def test_too_few_brokers(ctx):
     assert len(cluster.state("__consumer_offsets").replicas) == 4, "replicas"
 
 
+@pytest.mark.ci
 def test_default_policy(ctx):
     """Compaction resumes when log.cleaner.threads and the default cleanup policy change."""
     cluster = Cluster(ctx, 2)
@@ -282,6 +288,7 @@ def test_preferred_leader(ctx):
     cluster.expect_values("t", ["v"])
 
 
+@pytest.mark.ci
 def test_min_isr_of_the_controller_overrides_that_of_a_broker(ctx):
     """min.insync.replicas in the file of a broker has no effect under a dedicated controller. Ottla logs a warning."""
     cluster = Cluster(ctx, 2, start=False)

@@ -61,6 +61,7 @@ def test_all_replicas_damaged(ctx):
         expect_repaired(cluster[node_id], ["committed", *numbered(6)], original)
 
 
+@pytest.mark.ci
 def test_leader_without_its_segment_file(ctx):
     """The last leader loses a segment file while the cluster is stopped. Its follower keeps the records, and the leader fetches them."""
     cluster = Cluster(ctx, 3)
@@ -73,6 +74,7 @@ def test_leader_without_its_segment_file(ctx):
     expect_repaired_as_leader(cluster, numbered(5), original)
 
 
+@pytest.mark.ci
 def test_segment_file_deleted_by_hand(ctx):
     """The only replica reports the records of a deleted `.log` file as lost. After the operator has accepted that, consumers continue."""
     cluster = Cluster(ctx, 2)
@@ -87,6 +89,7 @@ def test_segment_file_deleted_by_hand(ctx):
     cluster.expect_values("t", large[1:])
 
 
+@pytest.mark.ci
 @pytest.mark.parametrize("damage", ["empty file", "last batch"])
 def test_all_replicas_crash(ctx, damage):
     """The first broker that returns has lost synced records, and is elected. Its follower keeps these records."""
@@ -132,6 +135,7 @@ def test_diverged_replica(ctx):
         expect_repaired(cluster[node_id], ["common", "first", "second"], original)
 
 
+@pytest.mark.ci
 @pytest.mark.parametrize("header", ["intact", "destroyed"])
 def test_lagging_follower_keeps_its_copy(ctx, header):
     """The leader has lost the last batch of an epoch and its epoch checkpoint, and the only other copy is on a follower without the next
@@ -233,6 +237,7 @@ def test_apache_kafka_does_not_report_its_log(ctx):
     cluster.expect_values("t", numbered(5))
 
 
+@pytest.mark.ci
 def test_last_leader_without_its_directory(ctx):
     """The only eligible replica has lost its directory after a clean shutdown. The replica that has the records is elected."""
     cluster = Cluster(ctx, 3)
@@ -247,6 +252,7 @@ def test_last_leader_without_its_directory(ctx):
     cluster.expect_values("t", numbered(5))
 
 
+@pytest.mark.ci
 @pytest.mark.parametrize("broker", ["returns", "is unregistered"])
 def test_reassignment_waits_for_the_repair(ctx, broker):
     """A reassignment does not remove the only intact copy, until the repair is done or its broker is unregistered."""
@@ -271,6 +277,7 @@ def test_reassignment_waits_for_the_repair(ctx, broker):
     eventually(lambda: expect_eq(cluster[1].read("t"), expected, "values and error code") or True, "the repair has ended")
 
 
+@pytest.mark.ci
 def test_inherited_gap(ctx):
     """A replica lacks the batch of an aborted transaction, whose marker is in a later segment. The batch is still aborted after its repair."""
     cluster = Cluster(ctx, 3)
@@ -346,6 +353,7 @@ def test_no_copy(ctx):
     cluster.expect_values("t", numbered(5)[3:], offset=3)
 
 
+@pytest.mark.ci
 def test_coordinator(ctx):
     """A coordinator loads its offsets after the repair of their partition."""
     cluster = Cluster(ctx, 3)
@@ -358,6 +366,7 @@ def test_coordinator(ctx):
     assert [cluster.committed(group, "t") for group in ("first", "second")] == [7, 9]
 
 
+@pytest.mark.ci
 def test_move_to_another_disk(ctx):
     """A move to another log directory waits for the repair."""
     cluster = Cluster(ctx, 2, log_dirs=2)
@@ -372,6 +381,7 @@ def test_move_to_another_disk(ctx):
     expect_repaired(cluster[1], numbered(5), original)
 
 
+@pytest.mark.ci
 def test_permission(ctx):
     """The fetch of a repair requires the permission of a follower."""
     cluster = Cluster(ctx, 2)

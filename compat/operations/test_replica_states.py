@@ -40,6 +40,7 @@ def request_lock(cluster, node_id):
     return cluster[1].call("IncrementalAlterConfigs", Resources=[resource], ValidateOnly=True)["Responses"][0]["ErrorCode"]
 
 
+@pytest.mark.ci
 @pytest.mark.parametrize("fault", ["full", "hanging"])
 def test_impaired_disk(ctx, fault):
     """A replica that is still in the ISR, but whose disk accepts no writes, replaces no other. Its broker gets no new partitions. Requires root."""

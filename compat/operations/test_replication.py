@@ -194,6 +194,7 @@ def test_truncation_during_move(ctx):
     cluster.expect_values("t", ["kept", "new", "newer"])
 
 
+@pytest.mark.ci
 def test_follower_without_listener(ctx):
     """A consumer is not directed to a follower that lacks its listener (KIP-392)."""
     cluster = with_racks(ctx)
@@ -241,6 +242,7 @@ def test_waiting_on_follower(ctx):
     assert cluster[1].read("t") == (["committed"], 0), "values and error code"
 
 
+@pytest.mark.ci
 def test_waiting_on_removed_replica(ctx):
     """A waiting consumer can tell a partition that has moved from one that was deleted."""
     cluster = Cluster(ctx, 2)
@@ -404,6 +406,7 @@ def test_formerly_compacted(ctx):
     cluster.expect_values("t", values)
 
 
+@pytest.mark.ci
 @pytest.mark.slow
 def test_session_of_recreated_topic(ctx):
     """A fetch session does not continue in a topic that was deleted and created again (KIP-516)."""
@@ -446,6 +449,7 @@ def test_deletion_after_the_death_of_a_follower(ctx):
     assert succeeded(first_partition(response))["LowWatermark"] == 1, "low watermark"
 
 
+@pytest.mark.ci
 @pytest.mark.slow
 def test_two_deaths_with_unclean_elections(ctx):
     """No write is acknowledged without a dead follower before it is fenced, because an unclean election can choose that follower."""

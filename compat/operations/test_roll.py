@@ -143,6 +143,7 @@ def test_switch_from_apache_kafka(ctx):
     expect_preferred_leaders(cluster, assignments)
 
 
+@pytest.mark.ci
 def test_failover_after_the_end(ctx):
     """If the active controller changes between the end of a maintenance and the return of the broker, its leaders need an election."""
     cluster = start(ctx, "ottla", 3, 1)

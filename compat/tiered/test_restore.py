@@ -164,6 +164,7 @@ def test_source_expires_during_the_restore(ctx):
     expect_values(cluster, "r", values[3:], 3)
 
 
+@pytest.mark.ci
 def test_lost_segment(ctx):
     """A restore names the offsets of a truncated object, and restores the others. Consumers do not skip the gap."""
     cluster, values = three_segments(ctx)
@@ -194,6 +195,7 @@ def test_unclean_election_in_the_source(ctx):
     eventually(lambda: not objects(cluster), "retention also deletes the discarded segments")
 
 
+@pytest.mark.ci
 def test_check(ctx):
     """The check names missing and orphaned objects, and only the missing ones make it fail."""
     cluster, lose_metadata = with_fragile_metadata(ctx)
@@ -225,6 +227,7 @@ def test_restore_into_the_wrong_store(ctx):
     eventually(lambda: objects(cluster) == before, "only the source has objects")
 
 
+@pytest.mark.ci
 def test_check_during_copies_and_deletions(ctx):
     """Segments that are copied or deleted during the check are no findings."""
     proxy = _stores.Proxy(ctx, _stores.s3(ctx).port)

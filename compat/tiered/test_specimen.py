@@ -103,6 +103,7 @@ def test_extended(ctx, compression, encryption):
     expect_eq([decoded.count(state) for state in ("COPY_STARTED", "COPY_FINISHED", "DELETE_FINISHED")], [10, 9, 1])
 
 
+@pytest.mark.ci
 @pytest.mark.parametrize(("old", "new", "message"), [
     ("system.enable=true", "system.enable=false", "tiered storage is not configured: golden"),
     ("topic.num.partitions=5", "topic.num.partitions=4", "has 5 partitions, but the configured number is 4"),
@@ -132,6 +133,7 @@ def test_restored(ctx):
         specimen.run("read_objects.py", manifest.with_suffix(""), specimen.home / "keys/rsa-private.pem")
 
 
+@pytest.mark.ci
 def test_wrong_prefix(ctx):
     """With a prefix under which the segments are missing, the broker neither copies nor deletes anything."""
     specimen = Specimen(ctx, ("key.prefix=tier/", "key.prefix=other/"))

@@ -81,6 +81,7 @@ def test_new_replica(ctx):
     expect_eq([record.value for record in consume(cluster[2], "t")], [b"plain", b"once", b"local"], "values on a follower")
 
 
+@pytest.mark.ci
 def test_marker_in_later_segments(ctx):
     """An open transaction is not copied. Its records are aborted by a marker in a later segment, which is first local and then remote."""
     cluster = tiered_cluster(ctx)
@@ -143,6 +144,7 @@ def test_more_readers_than_memory(ctx):
     expect(downloaded_bytes <= 1.5 * len(partitions) * count * len(batch), f"{downloaded_bytes} bytes were downloaded")
 
 
+@pytest.mark.ci
 def test_sparse_offset_index(ctx):
     """A large segment whose offset index is useless is read in extents, and not as a whole."""
     cluster, count = tiered_cluster(ctx), 20
@@ -246,6 +248,7 @@ def test_fetch_quota(ctx):
     expect(is_delayed(), "the waiting download has ended")
 
 
+@pytest.mark.ci
 def test_copy_lag(ctx):
     """A segment is copied only when enough bytes follow it (KIP-1241)."""
     cluster = tiered_cluster(ctx)
@@ -259,6 +262,7 @@ def test_copy_lag(ctx):
     eventually(lambda: offset(cluster, "t", LATEST_TIERED) == 1, "both segments are copied")
 
 
+@pytest.mark.ci
 def test_invalid_topics(ctx):
     """Topics whose settings contradict tiered storage are refused."""
     cluster = tiered_cluster(ctx)
@@ -269,6 +273,7 @@ def test_invalid_topics(ctx):
         expect_eq(cluster[1].call("CreateTopics", Topics=[topic], timeoutMs=5000)["Topics"][0]["ErrorCode"], INVALID_CONFIG, str(configs))
 
 
+@pytest.mark.ci
 @pytest.mark.parametrize("is_leader_running", [True, False])
 def test_delete_topic(ctx, is_leader_running):
     """The objects of a deleted topic are deleted, also while its only replica is offline."""
@@ -281,6 +286,7 @@ def test_delete_topic(ctx, is_leader_running):
     eventually(lambda: not objects(cluster), "all objects are deleted")
 
 
+@pytest.mark.ci
 def test_shutdown_after_topic_deletion(ctx):
     """A broker that stops right after the deletion of a topic deletes its objects, and the temporary file of an upload."""
     cluster = tiered_cluster(ctx)
@@ -296,6 +302,7 @@ def test_shutdown_after_topic_deletion(ctx):
     eventually(lambda: not objects(cluster), "all objects are deleted")
 
 
+@pytest.mark.ci
 def test_move_to_another_directory(ctx):
     """A replica keeps its remote records and their producers when it moves between log directories."""
     cluster, values = three_segments(ctx, 1, (1,), log_dirs=2)
@@ -332,6 +339,7 @@ def test_lost_checkpoint(ctx, file):
     expect_values(cluster, "t", [*values, "local"])
 
 
+@pytest.mark.ci
 def test_metadata_topic_is_protected(ctx):
     """Clients can neither create the metadata topic by accident, nor delete its records, nor change its number of partitions."""
     cluster = tiered_cluster(ctx, store={"auto.create.topics.enable": "true"})
@@ -350,6 +358,7 @@ def test_metadata_topic_is_protected(ctx):
     expect_values(cluster, "t", values)
 
 
+@pytest.mark.ci
 def test_lost_metadata(ctx):
     """Without the metadata, consumers get an error instead of a later offset, and no object is deleted."""
     cluster, lose_metadata = with_fragile_metadata(ctx)
@@ -392,6 +401,7 @@ def test_damaged_object(ctx, suffix, damage):
     expect_values(cluster, "t", values)
 
 
+@pytest.mark.ci
 def test_damaged_transaction_index(ctx):
     """A changed producer id in a remote transaction index gives an error instead of aborted records."""
     cluster = tiered_cluster(ctx, 3)
@@ -481,6 +491,7 @@ def test_unmounted_store(ctx, has_mount_point, topic):
     expect_values(cluster, topic, [*values, "late"])
 
 
+@pytest.mark.ci
 def test_deletion_on_an_unmounted_store(ctx):
     """The objects of a topic that is deleted while the mount point is empty are deleted when the file system is back."""
     cluster, _ = three_segments(ctx, 1, (1,))

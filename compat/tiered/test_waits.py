@@ -21,6 +21,7 @@ def expect_reported(node, kind, text):
         eventually(lambda command=command: text in ottla(*command, "-b", node.bootstrap)[1], f"{command} has the {kind}")
 
 
+@pytest.mark.ci
 def test_open_transaction(ctx):
     cluster = tiered_cluster(ctx)
     cluster.create("t", [1], **TIERED)
