@@ -278,6 +278,7 @@ def test_many_acls(ctx):
     eventually(lambda: count_acls(cluster[1].call) == 0, "the broker has no ACLs", 30)
 
 
+@pytest.mark.ci
 @pytest.mark.slow
 def test_credentials(ctx):
     """A restarted broker applies the changes of SCRAM users and delegation tokens that it has missed."""
@@ -307,6 +308,7 @@ def test_credentials(ctx):
 # Voters
 
 
+@pytest.mark.ci
 @pytest.mark.slow
 def test_removal_without_majority(ctx):
     """The active controller is removed while another voter is down, and the quorum recovers when that returns."""

@@ -64,6 +64,7 @@ def test_controller_settings(ctx):
     wait_for_value(call, BROKER_RESOURCE, 101, "max.connections.per.ip", "500")
 
 
+@pytest.mark.ci
 def test_invalid_settings(ctx):
     """A broker ignores invalid dynamic settings that were sent to the controller directly."""
     cluster = Cluster(ctx, 1)

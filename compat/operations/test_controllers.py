@@ -67,6 +67,7 @@ def disable_elr_while_offline(ctx):
     return cluster
 
 
+@pytest.mark.ci
 @pytest.mark.slow
 def test_elr_disabled(ctx):
     """An offline partition gets its eligible replica as leader after ELR was disabled (KIP-966)."""
@@ -136,6 +137,7 @@ def test_auto_creation_defaults(ctx):
         assert [len(partition["ReplicaNodes"]) for partition in partitions] == expected, f"replicas of the topic of broker {broker}"
 
 
+@pytest.mark.ci
 @pytest.mark.slow
 def test_auto_creation_as_client(ctx):
     """Topics are created automatically with the permissions and the quota of the client, not of the broker (KIP-590)."""

@@ -156,6 +156,7 @@ def groups(node):
     return {group["GroupId"]: group["GroupType"].lower() for group in succeeded(node.call("ListGroups"))["Groups"]}
 
 
+@pytest.mark.ci
 def test_more_internal_partitions(ctx):
     """Running brokers keep their groups and transactions when partitions are added to the internal topics."""
     cluster = Cluster(ctx, 2)
@@ -215,6 +216,7 @@ def test_compacted_consumer_group(ctx):
     settle(members, 6)
 
 
+@pytest.mark.ci
 @pytest.mark.slow
 def test_compacted_streams_group(ctx):
     """A streams group that has replaced a consumer group is loaded from a compacted offsets partition (KIP-1071)."""

@@ -108,6 +108,7 @@ def test_old_volume(ctx):
     expect_replication(cluster)
 
 
+@pytest.mark.ci
 def test_unregistered_while_running(ctx):
     """A broker that is unregistered before it is stopped does not return to the cluster."""
     cluster = two_brokers(ctx)
@@ -116,6 +117,7 @@ def test_unregistered_while_running(ctx):
     stays(lambda: cluster[1].live_brokers() == [1], "the broker stays unregistered", 3)
 
 
+@pytest.mark.ci
 @pytest.mark.slow
 def test_least_privilege(ctx):
     """Brokers that are no super users replicate transactions with ClusterAction and Create."""

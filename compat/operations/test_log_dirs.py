@@ -117,6 +117,7 @@ def test_rearranged(ctx):
     expect_broker_1_serves(cluster)
 
 
+@pytest.mark.ci
 def test_without_metadata_log(ctx):
     """A broker keeps its partitions if its metadata log is deleted, or if log.dirs is reordered."""
     cluster = with_records(ctx)
@@ -186,6 +187,7 @@ def test_crash_during_move(ctx):
     cluster.expect_values("t", values)
 
 
+@pytest.mark.ci
 def test_chosen_in_advance(ctx):
     """A reassignment puts a new replica on the disk that was chosen for it in advance."""
     cluster = Cluster(ctx, 2, log_dirs=3)

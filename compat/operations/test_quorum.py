@@ -64,6 +64,7 @@ def test_replaced_controllers(ctx):
     cluster.roll([cluster[103], cluster[1]])
 
 
+@pytest.mark.ci
 def test_new_disk(ctx):
     """A controller gets a new disk and becomes a voter again."""
     cluster = Cluster(ctx, 1, 3, is_dynamic=True)
@@ -279,6 +280,7 @@ def test_cold_restart(ctx):
         cluster.expect_values(topic, ["v", "w"])
 
 
+@pytest.mark.ci
 def test_producer_ids(ctx):
     """Producer ids are unique across restarts of brokers and failovers of the controller."""
     cluster = Cluster(ctx, 2, 3)

@@ -44,6 +44,7 @@ def test_cancelled(ctx):
     cluster.expect_values("t", values)
 
 
+@pytest.mark.ci
 def test_recreated(ctx):
     """A stopped broker serves no old records of a topic that was deleted and created again."""
     cluster = Cluster(ctx, 3, log_dirs=2)
@@ -154,6 +155,7 @@ def test_replace_all_brokers(ctx):
     assert cluster.committed("g", "t") == 2, "committed offset"
 
 
+@pytest.mark.ci
 def test_retry_after_compaction(ctx):
     """A new replica recognizes a retried batch, also after compaction has removed its records."""
     cluster = Cluster(ctx, 3)
@@ -187,6 +189,7 @@ def test_deleted_while_moving(ctx):
     cluster.expect_values("t", ["new"])
 
 
+@pytest.mark.ci
 def test_fewer_replicas(ctx):
     """Lowering the replication factor waits until the remaining replicas are in sync."""
     cluster = Cluster(ctx, 3)
@@ -271,6 +274,7 @@ def test_markers_without_partition(ctx):
     expect_next_transaction(cluster, producer)
 
 
+@pytest.mark.ci
 # Apache Kafka 4.4.0 treats a partition without a leader as deleted and skips its marker, so the transaction stays open there.
 @pytest.mark.ottla
 def test_markers_without_leader(ctx):

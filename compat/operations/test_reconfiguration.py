@@ -198,6 +198,7 @@ def test_other_controller_listener(ctx):
     cluster.create("t", [1])
 
 
+@pytest.mark.ci
 def test_enable_authorizer(ctx):
     """An authorizer is enabled in a rolling restart."""
     cluster = Cluster(ctx, 3, settings={"authorizer.class.name": None})
@@ -253,6 +254,7 @@ def test_nearest_replica(ctx):
     assert preferred("rack-2") == -1, "preferred replica outside the ISR"
 
 
+@pytest.mark.ci
 def test_too_few_brokers(ctx):
     """The offsets topic is not created with fewer replicas than configured."""
     cluster = Cluster(ctx, 3, settings={"offsets.topic.replication.factor": 4})

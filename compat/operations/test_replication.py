@@ -224,6 +224,7 @@ def test_follower_with_shorter_retention(ctx):
     eventually(lambda: cluster[1].fetch("t", 2)["LogStartOffset"] == 1, "the former leader takes over the log start offset")
 
 
+@pytest.mark.ci
 @pytest.mark.slow
 def test_waiting_on_follower(ctx):
     """A consumer that waits on a follower gets only committed transactions, also after an election (KIP-392)."""
@@ -255,6 +256,7 @@ def test_waiting_on_removed_replica(ctx):
     assert waiting.result()["ErrorCode"] == UNKNOWN_TOPIC_OR_PARTITION, "error code after the deletion"
 
 
+@pytest.mark.ci
 @pytest.mark.slow
 def test_same_leader_in_next_epoch(ctx):
     """A waiting producer and its transaction complete when a hanging follower is removed from their partitions."""

@@ -35,7 +35,7 @@ const READS = [
   { label: "Errors", isWide: true, cell: (row) => html`<${Problems} errors=${row.errors} />` },
 ];
 
-/** @type {Column<Api.Instance>[]} */
+/** @type {Column<Api.ClientInstance>[]} */
 const INSTANCES = [
   { label: "Client id", cell: (row) => clientName(row.client_id) },
   { label: "Host", cell: (row) => row.host },
