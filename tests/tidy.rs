@@ -378,6 +378,10 @@ fn crates_use_only_the_groups_below_them() {
             .expect("the group is in GROUPS");
         for dependency in package["dependencies"].as_array().unwrap() {
             let name = dependency["name"].as_str().unwrap();
+            // The tests of the client libraries start clusters.
+            if group == "client" && name == "ottla-testing" && dependency["kind"] == "dev" {
+                continue;
+            }
             let is_allowed = match relative(&dependency["path"]).and_then(group_of) {
                 Some(used) => used == group || below.contains(&used),
                 None => !is_pure(manifest) || !["tokio", "kafka-protocol"].contains(&name),
