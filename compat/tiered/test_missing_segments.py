@@ -79,6 +79,45 @@ def test_first_segments_are_removed_from_all_replicas(ctx):
     expect_eq(sorted(cluster.state("t").isr), [1, 2])
 
 
+def test_all_segments_are_removed(ctx):
+    """The last leader has an empty log after a clean shutdown. The controller elects the replica that has the records."""
+    cluster = tiered_cluster(ctx, 3)
+    cluster.create("t", [1, 2], **TIERED)
+    values = write_segments(cluster, "t", ["remote"])
+    cluster.alter("t", **DELAYED)
+    values += write_local_segments(cluster)
+    restart_without(cluster, {1: [int(path.stem) for path in cluster[1].segments("t")], 2: []})
+    cluster.wait_for("t", isr=[1, 2])
+    cluster.move("t", [1, 2])
+    expect_values(cluster, "t", values)
+
+
+def test_producers_continue_with_incomplete_followers(ctx):
+    """An operator frees space on all brokers. The leader hands over, but the ISR does not stay below its minimum."""
+    cluster = tiered_cluster(ctx, 3)
+    cluster.create("t", [1, 2, 3], min_insync_replicas=2, **DELAYED)
+    values = write_local_segments(cluster)
+    restart_without(cluster, {1: [0, 1], 2: [0, 1], 3: []})
+    cluster.wait_for("t", leader=3, isr=[1, 2, 3])
+    cluster.write("t", "new")
+    expect_values(cluster, "t", [*values, "new"])
+
+
+def test_follower_keeps_records_that_the_leader_has_lost(ctx):
+    """The leader has copied the later records while the follower was stopped. The follower's first segments are the only copy."""
+    cluster = tiered_cluster(ctx, 4)
+    cluster.create("t", [1, 2], **DELAYED)
+    values = write_local_segments(cluster)
+    cluster[2].stop()
+    write_local_segments(cluster)
+    restart_without(cluster, {1: [0, 1]})
+    copy_all(cluster)
+    cluster[2].start()
+    cluster.wait_for("t", isr=[1, 2])
+    kept = b"".join(path.read_bytes() for path in cluster[2].log_dirs[0].glob("__quarantine*/**/*") if path.is_file())
+    expect(all(value.encode() in kept for value in values[:2]), "the quarantine lacks the records")
+
+
 def test_gap_is_not_copied_while_a_replica_may_have_it(ctx):
     cluster = tiered_cluster(ctx, 4)
     cluster.create("t", [1, 2], **DELAYED)

@@ -9,7 +9,7 @@ use ottla_base::{TopicPartition, Uuid};
 use ottla_config::{BrokerConfig, SettingError};
 use ottla_kraft::lifecycle::previous_broker_epoch;
 use ottla_metadata::Image;
-use ottla_replica::startup::missing_eligible_replica;
+use ottla_replica::startup::incomplete_eligible_replica;
 use ottla_storage::dirs::Owner;
 use ottla_storage::names::{PartitionDirName, file_name};
 use ottla_storage::{StorageError, read_topic_id};
@@ -59,8 +59,8 @@ pub(super) fn load_partitions(node: &Node, image: &Image) -> Result<i64, BrokerE
     check_known_to_cluster(config, image, |ids| node.controller.has_deleted_any(ids))?;
     replicas.load(image)?;
     let dirs = replicas.log_dirs();
-    if let Some(partition) = missing_eligible_replica(dirs, image, config.node_id) {
-        warn!(%partition, "log of an eligible replica is missing; reporting an unclean shutdown");
+    if let Some(partition) = incomplete_eligible_replica(dirs, image, config.node_id) {
+        warn!(%partition, "log of an eligible replica is missing or too short; reporting an unclean shutdown");
         return Ok(-1);
     }
     Ok(previous_broker_epoch(dirs.dirs()))

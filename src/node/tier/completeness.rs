@@ -36,8 +36,9 @@ impl Tier {
         .await?
     }
 
-    /// Fails, and keeps this replica out of the ISR, if an in-sync replica has some of the `missing` offsets on its disk. That replica
-    /// has a lower local start offset, so two replicas never leave in favor of each other.
+    /// Fails, and keeps this replica out of the ISR, if in-sync replicas have some of the `missing` offsets on their disks. They have a
+    /// lower local start offset, so two replicas never leave in favor of each other. A leader needs one of them. A follower needs
+    /// `min.insync.replicas`, so that the producers can continue.
     pub(crate) async fn compare_with_replicas(
         &self,
         partition: &Partition,
@@ -60,10 +61,17 @@ impl Tier {
             missing.start,
             missing.end - 1
         );
-        if let Some((id, _)) = replicas().find(|(_, start)| start.is_some_and(|start| start < missing.end)) {
+        let holders = replicas().filter(|(_, start)| start.is_some_and(|start| start < missing.end));
+        let required = match partition.log().config().min_insync_replicas {
+            min_isr if !partition.is_leader() => {
+                usize::try_from(min_isr).unwrap_or(1).min(state.replicas.len())
+            }
+            _ => 1,
+        };
+        if let Some((id, _)) = holders.clone().next().filter(|_| holders.count() >= required) {
             partition.set_lacks_uncopied_records(true);
             return Err(TierError::Local(format!(
-                "{offsets}. It stays out of the ISR until they are copied from broker {id}"
+                "{offsets}. It stays out of the ISR until broker {id} has copied them as the leader"
             )));
         }
         if let Some((id, _)) = replicas().find(|(_, start)| start.is_none()) {

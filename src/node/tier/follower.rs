@@ -10,6 +10,7 @@ use ottla_peers::{Peer, PeerError};
 use ottla_replica::{FetchPosition, Partition};
 use ottla_storage::LogPrefix;
 use ottla_storage::producer_state::only_open_transactions;
+use ottla_tasks::spawn_blocking;
 
 use crate::Tier;
 use crate::error::{Result, TierError};
@@ -29,6 +30,9 @@ impl Tier {
         let (id, peer) = (partition.id(), self.metadata.peer(leader)?);
         let first_fetched = self.first_fetched_offset(&peer, partition, position).await?;
         self.metadata.catch_up(self.metadata.index_of(id)).await?;
+        // The follower keeps its records without a remote copy in the quarantine.
+        let (tier, replica) = (self.clone(), partition.clone());
+        spawn_blocking(move || tier.update_tiered_end(&replica)).await??;
         let candidates: Vec<_> = self.metadata.with(id, |segments| {
             segments.containing(first_fetched - 1).cloned().collect()
         });

@@ -407,6 +407,7 @@ impl UnrecoveredLog {
             suspected_gaps: Mutex::default(),
             has_gap_between_segments: AtomicBool::new(false),
             uncompared_gaps: Mutex::default(),
+            has_lost_its_end: end_offset < known.recovery_point,
             checked_dir_time: Mutex::default(),
             loaded_end: AtomicI64::new(end_offset),
             unchecked_end: AtomicI64::new(parts.unchecked_end()),

@@ -135,6 +135,11 @@ impl Log {
         whole.map(|range| range.first_offset.max(start)..range.next_offset)
     }
 
+    /// Returns whether the log ended before its checkpointed recovery point at startup. Its last segments may have been removed.
+    pub fn has_lost_its_end(&self) -> bool {
+        self.has_lost_its_end
+    }
+
     /// Returns the damaged offsets at the start of the log, if only the leader epochs show that it had them. Their segments were
     /// removed with the indexes while the broker was stopped, possibly on purpose.
     pub fn missing_start(&self) -> Option<Range<i64>> {
@@ -203,17 +208,23 @@ impl Log {
         }
     }
 
-    /// Returns the offset gaps between the segments from `offset` on. Blocks.
+    /// Returns the offset gaps between the segments from `offset` on, starting with the last one. Blocks.
+    ///
+    /// Omits the gaps before a sign of compaction, which may have removed their tombstones and transaction markers.
     pub fn gaps_between_segments(&self, offset: i64) -> Result<Vec<Range<i64>>> {
         let (segments, mut gaps) = (self.segments(), Vec::new());
-        for (segment, next) in segments
-            .iter()
-            .zip(segments.iter().skip(1))
-            .skip(index_of(&segments, offset))
-        {
-            gaps.push(segment.next_offset()?..next.base_offset());
+        for segment in segments.iter().skip(index_of(&segments, offset)).rev() {
+            let (mut inner, is_compacted) = self.offset_gaps_of(segment)?;
+            let end_offset = segment.next_offset()?;
+            gaps.extend(
+                inner
+                    .pop_if(|gap| gap.start >= end_offset)
+                    .map(|gap| end_offset..gap.end),
+            );
+            if is_compacted || !inner.is_empty() {
+                break;
+            }
         }
-        gaps.retain(|gap| !gap.is_empty());
         Ok(gaps)
     }
 
@@ -256,30 +267,37 @@ impl Log {
             .rev()
             .filter(|segment| segment.base_offset() < offsets.end)
         {
-            let Some((size, end_offset)) = self.extent_of(segment) else {
-                continue;
-            };
-            let (file, mut gaps, mut is_compacted) = (segment.open_log()?, Vec::new(), false);
-            let mut walk = segment.walk_headers(&file, 0, size, &[]);
-            let mut expected = segment.base_offset().max(self.local_start_offset());
-            while let Some(next) = walk.next_header() {
-                let batch = next.map_err(|error| segment.walk_failed(error))?.batch;
-                // The header of a compressed message set of magic 0 or 1 has no first offset.
-                if let AnyBatch::Current(header) = batch {
-                    if header.record_count <= header.last_offset_delta {
-                        gaps.clear();
-                        is_compacted = true;
-                    } else if header.base_offset > expected {
-                        gaps.push(expected..header.base_offset);
-                    }
-                }
-                expected = expected.max(batch.next_offset());
-            }
-            gaps.extend((expected < end_offset).then_some(expected..end_offset));
+            let (gaps, is_compacted) = self.offset_gaps_of(segment)?;
             if is_compacted || !gaps.is_empty() {
                 return Ok(gaps);
             }
         }
         Ok(Vec::new())
+    }
+
+    /// Returns the offset gaps of a segment after its last batch that lacks records, and whether it has such a batch.
+    fn offset_gaps_of(&self, segment: &Segment) -> Result<(Vec<Range<i64>>, bool)> {
+        let (mut gaps, mut is_compacted) = (Vec::new(), false);
+        let Some((size, end_offset)) = self.extent_of(segment) else {
+            return Ok((gaps, is_compacted));
+        };
+        let file = segment.open_log()?;
+        let mut walk = segment.walk_headers(&file, 0, size, &[]);
+        let mut expected = segment.base_offset().max(self.local_start_offset());
+        while let Some(next) = walk.next_header() {
+            let batch = next.map_err(|error| segment.walk_failed(error))?.batch;
+            // The header of a compressed message set of magic 0 or 1 has no first offset.
+            if let AnyBatch::Current(header) = batch {
+                if header.record_count <= header.last_offset_delta {
+                    gaps.clear();
+                    is_compacted = true;
+                } else if header.base_offset > expected {
+                    gaps.push(expected..header.base_offset);
+                }
+            }
+            expected = expected.max(batch.next_offset());
+        }
+        gaps.extend((expected < end_offset).then_some(expected..end_offset));
+        Ok((gaps, is_compacted))
     }
 }

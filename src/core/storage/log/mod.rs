@@ -95,6 +95,8 @@ pub struct Log {
     has_gap_between_segments: AtomicBool,
     /// Offset gaps between the segments of a tiered log, until [`Log::compare_gaps_with_remote`] has run.
     uncompared_gaps: Mutex<Vec<Range<i64>>>,
+    /// See [`Log::has_lost_its_end`].
+    has_lost_its_end: bool,
     /// Modification time of the directory at the last search for missing files.
     checked_dir_time: Mutex<Option<SystemTime>>,
     /// End of the records that are from before startup. The checkpointed high watermark may not cover all committed ones.

@@ -49,8 +49,8 @@ impl Log {
     }
 
     /// Adds the batches from `offset` on to the quarantine, if some of them may be committed. A follower removes committed records only
-    /// after an unclean election, or if the leader has lost them.
-    fn keep_committed_records(&self, offset: i64) -> Result<()> {
+    /// after an unclean election, or if the leader has lost them. Blocks.
+    pub fn keep_committed_records(&self, offset: i64) -> Result<()> {
         let committed_end = self.high_watermark().max(self.loaded_end.load(Ordering::Acquire));
         if offset.max(self.local_start_offset()) >= committed_end {
             return Ok(());

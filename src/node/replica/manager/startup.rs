@@ -53,16 +53,16 @@ pub fn with_load_options<T>(
     })
 }
 
-/// Returns a replicated partition whose log is missing although this broker is an eligible leader. The
+/// Returns a replicated partition whose log is missing or has lost its end, although this broker is an eligible leader. The
 /// broker must then not report a clean shutdown, because it would stay in the ELR and could be elected without the
 /// records (KIP-966).
-pub fn missing_eligible_replica(dirs: &LogDirs, image: &Image, node_id: i32) -> Option<TopicPartition> {
+pub fn incomplete_eligible_replica(dirs: &LogDirs, image: &Image, node_id: i32) -> Option<TopicPartition> {
     image.topics.iter().find_map(|topic| {
         let shared = topic.partitions.iter().filter(|(_, state)| {
             state.replicas.len() > 1 && eligible_replicas(state).any(|id| id == node_id)
         });
         let mut partitions = shared.map(|(index, _)| TopicPartition::new(&*topic.name, *index));
-        partitions.find(|partition| dirs.get(partition).is_none())
+        partitions.find(|partition| dirs.get(partition).is_none_or(|log| log.has_lost_its_end()))
     })
 }
 

@@ -204,7 +204,7 @@ impl Partition {
             (Some(offset), _) if offset < offsets.end => {
                 format!("the records at offset {offset} are damaged; see 'ottla repair'")
             }
-            (_, Some(gaps)) if *gaps.start() < offsets.end => {
+            (_, Some(gaps)) if *gaps.start() < offsets.end && *gaps.end() >= offsets.start => {
                 format!(
                     "the log has a gap at offset {}, and a replica that may have its records has not responded",
                     gaps.start()

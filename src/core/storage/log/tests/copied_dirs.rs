@@ -323,6 +323,13 @@ fn a_log_start_offset_in_a_gap_does_not_count_as_a_remote_copy() {
 }
 
 #[test]
+fn gaps_between_segments_before_a_sign_of_compaction_are_omitted() {
+    let dir = directory(&[(0, &[0]), (3, &[3, 5]), (8, &[8]), (10, &[10])]);
+    let log = open(dir.path(), &config(false), Checkpointed::NOTHING);
+    assert_eq!(log.gaps_between_segments(0).unwrap(), [9..10, 6..8]);
+}
+
+#[test]
 fn an_append_does_not_hide_that_the_active_segment_is_missing() {
     let bench = Bench::new(LogConfig::default());
     bench.append(0, &["first"]);

@@ -331,6 +331,14 @@ fn first_segments_that_were_removed_from_a_full_disk_wait_for_space_or_a_trim() 
 }
 
 #[test]
+fn a_suspected_gap_delays_only_the_remote_copy_of_its_segment() {
+    let pair = Pair::filled();
+    pair.log(0).suspect_offset_gap(7);
+    let verify = |offsets| pair.0[0].partition(0).verify_for_copy(offsets).is_ok();
+    assert_eq!([0..5, 5..10, 10..15].map(verify), [true, false, true]);
+}
+
+#[test]
 fn the_quarantine_yields_if_the_disk_is_almost_full() {
     let mut pair = Pair::filled();
     pair.damage(0, 70..75);
