@@ -96,11 +96,7 @@ impl SchemaCache {
 
 /// Reads and parses a schema. Also returns the size of its text.
 async fn read(registry: &Registry, id: &SchemaId) -> Result<(Schema, usize), RegistryError> {
-    let mut stored = registry.schema(id).await?;
-    // Records with a JSON Schema are plain JSON, so decoding them does not need the referenced schemas.
-    if stored.kind == "JSON" {
-        stored.references.clear();
-    }
+    let stored = registry.schema(id).await?;
     let text = registry.with_references(id, stored).await?;
     let text_bytes = text.text.len() + text.references.iter().map(String::len).sum::<usize>();
     match parse_in_background(move || Schema::parse(&text)).await {

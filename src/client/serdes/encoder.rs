@@ -7,8 +7,8 @@ use serde::de::IgnoredAny;
 
 use crate::avro::AvroSchema;
 use crate::input::{Invalid, write_zigzag};
+use crate::json::compact;
 use crate::json_input::EncodeError;
-use crate::json_schema::JsonSchema;
 use crate::protobuf::ProtobufSchema;
 use crate::registry::{Registry, RegistryError, SchemaId, SchemaText};
 
@@ -29,7 +29,8 @@ pub enum SchemaSelector {
 enum Format {
     Avro(AvroSchema),
     Protobuf(ProtobufSchema, MessageDescriptor),
-    Json(JsonSchema),
+    /// The text must be well-formed JSON. It is not validated against the JSON Schema.
+    Json,
 }
 
 /// Encodes keys or values with one Avro, Protobuf or JSON Schema. It accepts the JSON that the decoders print.
@@ -79,7 +80,7 @@ impl Encoder {
             }
             _ if message.is_some() => return Err("only Protobuf schemas have messages".into()),
             "AVRO" => Format::Avro(AvroSchema::parse(&schema.text, &schema.references)?),
-            "JSON" => Format::Json(JsonSchema::parse(schema)?),
+            "JSON" => Format::Json,
             kind => return Err(format!("unknown type {kind}").into()),
         };
         Ok(Self {
@@ -106,7 +107,10 @@ impl Encoder {
         let payload = match &self.format {
             Format::Avro(schema) => schema.encode(json),
             Format::Protobuf(schema, message) => schema.encode(message, json),
-            Format::Json(schema) => schema.encode(json),
+            Format::Json => {
+                serde_json::from_str::<IgnoredAny>(json)?;
+                Ok(compact(json.as_bytes()))
+            }
         };
         Ok([self.prefix.as_slice(), payload?.as_slice()].concat())
     }
@@ -147,11 +151,9 @@ mod tests {
         let latest = json!({"subject": "t-value", "version": 2, "id": 258, "schemaType": "JSON",
             "schema": r#"{"$ref":"http://example.com/n"}"#,
             "references": [{"name": "http://example.com/n", "subject": "n", "version": 1}]});
-        let number = json!({"schemaType": "JSON", "schema": r#"{"type":"number"}"#});
         let server = TestRegistry::start(&[
             ("/schemas/ids/1", &protobuf),
             ("/subjects/t-value/versions/latest", &latest.to_string()),
-            ("/subjects/n/versions/1?deleted=true", &number.to_string()),
         ]);
         let registry = server.client();
         let (by_id, subject) = (SchemaSelector::Id(1), "t-value".to_owned());
@@ -173,9 +175,11 @@ mod tests {
             subject,
             version: None,
         };
-        let number = Encoder::load(&registry, &latest, None).await.unwrap();
-        assert_eq!(number.encode("1.10"), Ok(b"\0\0\0\x01\x021.10".to_vec()));
-        assert!(number.encode("true").is_err());
+        let json = Encoder::load(&registry, &latest, None).await.unwrap();
+        assert_eq!(json.encode(" 1.10"), Ok(b"\0\0\0\x01\x021.10".to_vec()));
+        for malformed in ["", "{", "1 2"] {
+            assert!(json.encode(malformed).is_err(), "{malformed}");
+        }
     }
 
     #[test]

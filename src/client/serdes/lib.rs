@@ -18,7 +18,6 @@ mod input;
 mod json;
 mod json_input;
 mod json_line;
-mod json_schema;
 mod message_pack;
 mod protobuf;
 mod registry;
@@ -337,7 +336,6 @@ mod tests {
                 kind: kind.to_owned(),
                 text: String::from_utf8_lossy(&text).into_owned(),
                 references: Vec::new(),
-                reference_names: Vec::new(),
             };
             if let Ok(schema) = Schema::parse(&schema) {
                 let encoded = Encoded::parse(&data, None).expect("an id");

@@ -54,8 +54,6 @@ pub struct SchemaText {
     pub text: String,
     /// Referenced schemas in dependency order: each comes after the schemas that it references.
     pub references: Vec<String>,
-    /// Name by which each of `references` is imported.
-    pub reference_names: Vec<String>,
 }
 
 /// Reason why a request to the registry has no usable result.
@@ -205,28 +203,25 @@ impl Registry {
     pub(crate) async fn with_references(
         &self,
         id: &SchemaId,
-        schema: StoredSchema,
+        mut schema: StoredSchema,
     ) -> Result<SchemaText, RegistryError> {
-        let (mut references, mut reference_names) = (Vec::new(), Vec::new());
+        // Records with a JSON Schema are plain JSON, so encoding and decoding do not need the referenced schemas.
+        if schema.kind == "JSON" {
+            schema.references.clear();
+        }
+        let mut references = Vec::new();
         let mut size = schema.text.len();
         // Depth-first search: the schemas on the current path, each with the references that remain to be read.
-        let mut stack = vec![(String::new(), schema.text, schema.references)];
+        let mut stack = vec![(schema.text, schema.references)];
         let mut known = BTreeSet::new();
-        while let Some((name, text, mut remaining)) = stack.pop() {
+        while let Some((text, mut remaining)) = stack.pop() {
             let Some(reference) = remaining.pop() else {
-                reference_names.push(name);
                 references.push(text);
                 continue;
             };
-            stack.push((name, text, remaining));
-            let Reference {
-                name,
-                subject,
-                version,
-            } = reference;
-            // A JSON Schema is needed under each of its names. The types of the other formats must be defined only once.
-            let alias = (schema.kind == "JSON").then(|| name.clone());
-            if !known.insert((subject.clone(), version, alias)) {
+            stack.push((text, remaining));
+            let Reference { subject, version, .. } = reference;
+            if !known.insert((subject.clone(), version)) {
                 continue;
             }
             let found = self.referenced(id, &subject, version).await?;
@@ -239,14 +234,12 @@ impl Registry {
                 let reason = format!("schema {id} is too large or has too many references");
                 return Err(RegistryError::Schema(reason.into()));
             }
-            stack.push((name, found.text, found.references));
+            stack.push((found.text, found.references));
         }
-        reference_names.pop();
         Ok(SchemaText {
             kind: schema.kind,
             text: references.pop().unwrap_or_default(),
             references,
-            reference_names,
         })
     }
 
@@ -362,7 +355,7 @@ fn split_credentials(url: &str) -> Option<(String, Option<String>)> {
 }
 
 /// Decodes the percent-encoding of a URL. A percent sign without two hexadecimal digits is kept.
-pub(crate) fn decoded(text: &str) -> String {
+fn decoded(text: &str) -> String {
     let mut parts = text.split('%');
     let mut bytes = Vec::from(parts.next().unwrap_or_default());
     for part in parts {
