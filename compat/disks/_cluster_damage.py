@@ -8,6 +8,7 @@ Any file of any node can be damaged, as long as each record keeps an intact copy
 - In a compacted log, no batch gets another offset that is unused. This is a known gap, which only `ottla scrub --compare` finds. `skipped` counts it.
 - Only one replica of a partition loses its `partition.metadata`, because a broker may then discard the whole replica.
 - Of a KRaft file and the file that protects it, only one is damaged between two starts of a node.
+- `meta.properties` is not damaged, because the node then refuses to start until an operator restores it.
 """
 
 import contextlib
@@ -23,7 +24,7 @@ from disks import MUTATORS, truncate
 
 # The content of the reserve is never read.
 UNUSED = re.compile(r"disk-reserve|.*\.(deleted|tmp|cleaned|swap|part|damaged)")
-PROTECTED = {"meta.properties": "meta", "meta.properties.copy": "meta", "quorum-state": "state", "quorum-state.copy": "state", "synced-offset": "log"}
+PROTECTED = {"quorum-state": "state", "quorum-state.copy": "state", "synced-offset": "log"}
 
 
 class Damager:
@@ -63,7 +64,7 @@ class Damager:
         protected = (node.node_id, node.starts, group)
         if path.name == "partition.metadata" and not is_metadata:
             group = protected = path.parent.name
-        if path in self.paths or (group and self.protected.get(protected, path) != path):
+        if path.name == "meta.properties" or path in self.paths or (group and self.protected.get(protected, path) != path):
             return None
         with open(path, "rb") as file:
             before = file.read()

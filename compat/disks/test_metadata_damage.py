@@ -36,7 +36,6 @@ def test_controller_is_repaired_by_kafka(ctx):
         victim.stop()
         flip(directory / SEGMENT, b"before-the-damage")
         flip(directory / "quorum-state", b"leaderEpoch")
-        flip(victim.data_dir / "meta.properties", b"cluster.id")
         victim.start()
         eventually(lambda: "metadata log repaired" in victim.log_text() and has(victim, b"before-the-damage"), "the repair", timeout_s=60)
         victim.stop()

@@ -391,19 +391,14 @@ fn a_mistyped_cluster_id_is_reported_with_its_file() {
 }
 
 #[test]
-fn a_format_before_each_start_restores_a_damaged_file() {
+fn a_format_before_each_start_refuses_a_damaged_file() {
     let folder = Folder::used();
-    folder.replace("a/meta.properties", "version=1", "version=3");
-    folder.format(&["--standalone", "--ignore-formatted"]);
-}
-
-#[test]
-fn a_valid_file_with_a_misplaced_write_is_restored() {
-    let folder = Folder::used();
-    let original = fs::read(folder.path("a/meta.properties")).unwrap();
-    folder.replace("a/meta.properties", "it-cluster", "it\nclutter");
-    folder.format(&["--standalone", "--ignore-formatted"]);
-    assert_eq!(fs::read(folder.path("a/meta.properties")).unwrap(), original);
+    folder.replace("a/meta.properties", "it-cluster", "it-clutter");
+    let before = files(folder.0.path());
+    let command = format!("format -c {FILE} -t it-cluster-0000000000w --standalone --ignore-formatted");
+    let (passed, output) = folder.run(&command.split(' ').collect::<Vec<_>>());
+    assert!(!passed && output.contains("differs from its copy"), "{output}");
+    assert!(files(folder.0.path()) == before);
 }
 
 #[test]
@@ -429,32 +424,32 @@ fn truncate_metadata_log(folder: &Folder) {
 #[test]
 fn damage_that_a_start_repairs_is_a_warning() {
     let folder = Folder::used();
-    let original = fs::read(folder.path("a/meta.properties")).unwrap();
-    for position in 0..original.len() {
-        let mut damaged = original.clone();
-        damaged[position] ^= 1;
-        folder.write("a/meta.properties", damaged);
+    folder.write(&format!("{METADATA_LOG}/quorum-state"), "{");
+    let (passed, report) = folder.run(&["check", FILE]);
+    assert!(passed && report.contains("the next start repairs it"), "{report}");
+}
+
+#[test]
+fn a_damaged_meta_properties_is_restored_by_the_printed_command() {
+    let folder = Folder::used();
+    for (from, to) in [
+        ("version=1", "version=3"),
+        ("it-cluster", "it-clutter"),
+        ("directory.id", "directory.ie"),
+    ] {
+        folder.replace("a/meta.properties", from, to);
+        let before = files(&folder.path(METADATA_LOG));
+        folder.assert_refused("cp a/meta.properties.copy a/meta.properties");
+        assert!(files(&folder.path(METADATA_LOG)) == before, "{to}");
+        let copy = fs::read(folder.path("a/meta.properties.copy")).unwrap();
+        folder.write("a/meta.properties", copy);
         let (passed, report) = folder.run(&["check", FILE]);
-        assert!(passed && report.contains("the next start repairs it"), "{report}");
+        assert!(passed, "{to}: {report}");
     }
-    // Two digits of the ids have changed, at different times.
-    let text = String::from_utf8(original.clone()).unwrap();
-    let mut damaged = original.clone();
-    for key in ["cluster.id=", "directory.id="] {
-        let digit = &mut damaged[text.find(key).unwrap() + key.len() + 3];
-        *digit = if *digit == b'a' { b'b' } else { b'a' };
-    }
-    folder.write("a/meta.properties", damaged);
-    assert!(
-        folder
-            .run(&["check", FILE])
-            .1
-            .contains("the next start repairs it")
-    );
-    // The operator has assigned another id.
-    folder.write("a/meta.properties", &original);
+    // An intended change is accepted without the copy.
     folder.replace("a/meta.properties", "cluster.id=", "cluster.id=another-");
-    assert!(!folder.run(&["check", FILE]).1.contains("is damaged"));
+    fs::remove_file(folder.path("a/meta.properties.copy")).unwrap();
+    assert!(!folder.run(&["check", FILE]).1.contains("differs from its copy"));
 }
 
 #[test]

@@ -48,10 +48,9 @@ fn each_node_restores_its_files_in_a_rolling_restart() {
     for node in &mut nodes {
         until("the node has the topic", || state(node, &topic).is_some());
         let dir = log_dir(node);
-        node.restart_after(|data| {
+        node.restart_after(|_| {
             damage(&dir.join(SEGMENT), "damaged-record");
             damage(&dir.join("quorum-state"), "leaderEpoch");
-            damage(&data.join("meta.properties"), "directory.id");
         });
         until("the repair is complete", || !dir.join("lost-offset").exists());
         wait_until_all_keep_up(node);

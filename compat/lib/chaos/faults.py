@@ -271,11 +271,11 @@ def segment_damage(it):
 
 @fault(Effect.DATA_LOSS, kinds=("ottla",))
 def metadata_damage(it):
-    """Kills or stops a node, and damages a segment of its metadata log, its latest snapshot, `quorum-state` or `meta.properties`."""
+    """Kills or stops a node, and damages a segment of its metadata log, its latest snapshot or `quorum-state`."""
     it.chance.choice([it.victim.kill9, it.victim.stop])()
     log = it.victim.data_dir / METADATA_DIRECTORY
     segments, snapshots = sorted(log.glob("*.log")), sorted(log.glob("*.checkpoint"))[-1:]
-    kinds = [segments, segments, snapshots, [log / "quorum-state", it.victim.data_dir / "meta.properties"]]
+    kinds = [segments, segments, snapshots, [log / "quorum-state"]]
     is_damaged = _damage(it.victim, it.chance.choice(it.chance.choice([files for files in kinds if files])), it.chance)
     _restart_one_by_one(it)
     return is_damaged

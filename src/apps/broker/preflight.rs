@@ -41,9 +41,8 @@ pub struct Preflight {
     pub confirmations: Vec<String>,
 }
 
-/// Runs the checks that must pass before startup writes to disk. Only a damaged `meta.properties` is restored first. Blocks.
+/// Runs the checks that must pass before startup writes to disk. Blocks.
 pub(super) fn check_before_writing(config: &BrokerConfig) -> Result<(), BrokerError> {
-    meta_copy::restore(config)?;
     check_directories(config)?;
     // Check for tiered topics early only if this node is the only voter; otherwise the stored metadata may be stale.
     // Recovery handles an unreadable metadata log. The replicas are checked again before they are loaded.
@@ -134,9 +133,6 @@ impl Preflight {
     /// Returns the metadata on disk, if the node is formatted and it can be read. Blocks.
     fn check_disk(&mut self, config: &Arc<BrokerConfig>) -> Option<StoredMetadata> {
         let controllers = self.passed(to_controllers(config));
-        if let Some((path, _)) = meta_copy::restorable(config).first() {
-            return self.skip_until_repaired(path);
-        }
         let dirs = self.passed(check_directories(config))?;
         let meta = self.passed(MetaProperties::read(&config.metadata_log_dir))??;
         if let Some(plan) = self.passed(RepairPlan::make(config).map_err(OpenError::from))? {

@@ -73,7 +73,7 @@ pub fn format_new(config: &BrokerConfig, cluster_id: String) -> Result<Formatted
 
 /// Formats the directories that are not formatted yet, for a static quorum.
 pub fn format_missing(config: &BrokerConfig, cluster_id: String, release_version: String) -> Result<()> {
-    meta_copy::restore(config).map_err(explain)?;
+    meta_copy::check_against_copies(config).map_err(explain)?;
     let options = FormatOptions {
         release_version: Some(release_version),
         ignore_formatted: true,
@@ -112,9 +112,9 @@ fn try_run(arguments: &Format) -> Result<Vec<String>> {
         ignore_formatted: arguments.ignore_formatted,
         ..options(&config, arguments.cluster_id.clone())
     };
-    // Many scripts run this command before each start, and would never reach the start that restores the file.
+    // Many scripts run this command before each start, and would never reach the start that reports a damaged file.
     if arguments.ignore_formatted {
-        meta_copy::restore(&config).map_err(explain)?;
+        meta_copy::check_against_copies(&config).map_err(explain)?;
     }
     let formatted = format(&options).map_err(explain)?;
     let joins_quorum = !config.is_controller || config.voters.is_empty() && arguments.no_initial_controllers;

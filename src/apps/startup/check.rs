@@ -13,7 +13,6 @@ use std::time::Duration;
 use nix::unistd::{AccessFlags, access};
 use ottla_broker::{Listening, Preflight};
 use ottla_config::{Address, BrokerConfig, Listener};
-use ottla_kraft::format::meta_copy;
 use ottla_offline::config;
 use ottla_offline::system_error::explain;
 use ottla_storage::dirs::{MetaProperties, lock_holder, was_closed_cleanly};
@@ -116,7 +115,7 @@ impl Findings {
         let directories = config::directories(config);
         match plan_format(config, source) {
             Ok(Some(_)) => self.note("the log directories are not formatted; the first start formats them"),
-            Ok(None) if preflight.refusals.is_empty() && meta_copy::restorable(config).is_empty() => {
+            Ok(None) if preflight.refusals.is_empty() => {
                 directories.iter().for_each(|dir| self.add_directory(dir))
             }
             Ok(None) => {}

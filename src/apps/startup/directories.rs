@@ -46,7 +46,8 @@ pub(super) fn plan_format(config: &BrokerConfig, source: ConfigSource<'_>) -> Re
         );
     }
     if let Some(formatted) = directories.iter().find(is_formatted) {
-        if meta_copy::restorable(config).is_empty() {
+        // The cluster id of a damaged file may be wrong. The broker refuses that file before it writes to disk.
+        if meta_copy::check_against_copies(config).is_ok() {
             check_cluster_id(formatted, source)?;
         }
         let missing = directories
@@ -67,9 +68,8 @@ pub(super) fn plan_format(config: &BrokerConfig, source: ConfigSource<'_>) -> Re
     Ok(Some(cluster_id))
 }
 
-/// Restores a damaged `meta.properties`, and formats the log directories of a new node, as [`plan_format`] decides.
+/// Formats the log directories of a new node, as [`plan_format`] decides.
 pub(super) fn prepare_directories(config: &BrokerConfig, source: ConfigSource<'_>) -> Result<()> {
-    meta_copy::restore(config).map_err(explain)?;
     let Some(cluster_id) = plan_format(config, source)? else {
         return Ok(());
     };
@@ -463,12 +463,12 @@ mod tests {
             root.path().join("meta.properties"),
         );
         prepare_directories(&config, source).expect("formatted");
-        ottla_kraft::format::meta_copy::save(root.path());
+        meta_copy::save(root.path());
         let text = std::fs::read_to_string(&path).expect("a file");
         std::fs::write(&path, text.replace("=first", "=girst")).expect("a file");
-        plan_format(&config, source).expect("no problem for `ottla check`");
-        assert!(error(&config, ConfigSource::Variables(Some("girst"))).contains("belongs to cluster first"));
-        prepare_directories(&config, source).expect("the same cluster");
+        assert_eq!(plan_format(&config, source).expect("the same cluster"), None);
+        let refusal = meta_copy::check(&config).expect_err("a refusal").to_string();
+        assert!(refusal.contains("differs from its copy"), "{refusal}");
     }
 
     #[test]

@@ -1,4 +1,4 @@
-//! Restores a damaged `meta.properties` from a copy in the same directory (decision 27). Apache Kafka ignores the copy.
+//! Detects a damaged `meta.properties` with a copy in the same directory (decision 27). Apache Kafka ignores the copy.
 
 use std::collections::BTreeSet;
 use std::fs;
@@ -10,7 +10,7 @@ use ottla_config::BrokerConfig;
 use ottla_storage::StorageError;
 use ottla_storage::dirs::{ClusterIdentity, MetaProperties, new_directory_id};
 use ottla_storage::disk::Disk;
-use tracing::{debug, warn};
+use tracing::debug;
 
 use crate::doubled_file;
 use crate::metadata_log::inspection::StoredMetadata;
@@ -19,14 +19,18 @@ use crate::metadata_log::repair::command;
 const FILE_NAME: &str = "meta.properties";
 /// Name of the copy. It contains the file twice, and is therefore a valid `meta.properties` itself.
 pub const COPY_NAME: &str = "meta.properties.copy";
-/// Maximum number of changed bytes that count as damage. An id that an operator has replaced differs in far more.
-const DAMAGED_BYTES_MAX: usize = 4;
 
 /// Updates the copy in a directory that the node has accepted. A failure is not fatal, and the next start repeats the write.
 pub fn save(dir: &Path) {
     let path = dir.join(COPY_NAME);
-    if let Ok(bytes) = fs::read(dir.join(FILE_NAME))
-        && doubled_file::read(&path).as_ref() != Some(&bytes)
+    let Ok(mut bytes) = fs::read(dir.join(FILE_NAME)) else {
+        return;
+    };
+    // Without a final line break, the two halves of the copy would share a line.
+    if !bytes.ends_with(b"\n") {
+        bytes.push(b'\n');
+    }
+    if doubled_file::read(&path).as_ref() != Some(&bytes)
         // A separate `Disk` keeps a failed write from taking the directory offline.
         && let Err(error) = doubled_file::replace(&Disk::new(dir), &path, &bytes)
     {
@@ -34,43 +38,42 @@ pub fn save(dir: &Path) {
     }
 }
 
-/// Returns the damaged files that the next start restores, with their original contents.
+/// Fails with the command that restores a file, if it is invalid or its properties differ from those of its copy. Blocks.
 ///
-/// A file is damaged if it is invalid, or has the size of its copy and differs in a few bytes or in the lengths of its lines. Other
-/// differences, and a new node id that matches the configuration, are changes of the operator.
-pub fn restorable(config: &BrokerConfig) -> Vec<(PathBuf, Vec<u8>)> {
+/// A damaged id can still be valid, and only the operator can distinguish it from an intended change. The copy of another node is
+/// ignored, because a directory may be cloned for a new node.
+pub fn check_against_copies(config: &BrokerConfig) -> Result<(), StorageError> {
     let own = ["node", "broker"].map(|key| format!("{key}.id={}", config.node_id));
-    let original = |dir: &PathBuf| {
-        let copy = doubled_file::read(&dir.join(COPY_NAME))?;
-        let bytes = fs::read(dir.join(FILE_NAME)).ok()?;
-        let differences = bytes.iter().zip(&copy).filter(|(a, b)| a != b).count();
-        let is_overwritten =
-            (1..=DAMAGED_BYTES_MAX).contains(&differences) || line_lengths(&bytes) != line_lengths(&copy);
-        let is_damaged = (bytes.len() == copy.len() && is_overwritten) || invalid(dir).is_some();
-        let is_own = (String::from_utf8_lossy(&copy).lines()).any(|line| own.iter().any(|own| own == line));
-        (is_damaged && is_own).then(|| (dir.join(FILE_NAME), copy))
-    };
-    directories(config).into_iter().filter_map(original).collect()
-}
-
-/// Returns the lengths of the lines in ascending order, because the order of properties has no meaning.
-fn line_lengths(file: &[u8]) -> Vec<usize> {
-    let mut lengths: Vec<_> = file.split(|byte| *byte == b'\n').map(<[u8]>::len).collect();
-    lengths.sort_unstable();
-    lengths
-}
-
-/// Restores the files that [`restorable`] returns. Blocks.
-pub fn restore(config: &BrokerConfig) -> Result<(), StorageError> {
-    for (path, bytes) in restorable(config) {
-        warn!(file = %path.display(), "meta.properties is damaged; restoring it from {COPY_NAME}");
-        Disk::new(&path).replace(&path, &bytes)?;
+    for dir in directories(config) {
+        let (path, copy_path) = (dir.join(FILE_NAME), dir.join(COPY_NAME));
+        let (Ok(bytes), Some(copy)) = (fs::read(&path), doubled_file::read(&copy_path)) else {
+            continue;
+        };
+        let expected = property_lines(&copy);
+        let is_own = own.iter().any(|line| expected.contains(line));
+        if is_own && (property_lines(&bytes) != expected || invalid(dir).is_some()) {
+            let (path, copy_path) = (path.display(), copy_path.display());
+            return Err(StorageError::Directory(format!(
+                "{path} differs from its copy. If you changed the file or formatted the directory again, delete {copy_path}. \
+                 Otherwise the file is damaged. To restore it, run: cp {copy_path} {path}"
+            )));
+        }
     }
     Ok(())
 }
 
-/// Fails with the command that repairs an invalid file, if there is one.
+/// Returns the lines without comments. Their order and repetitions have no meaning.
+fn property_lines(file: &[u8]) -> BTreeSet<String> {
+    let text = String::from_utf8_lossy(file);
+    let lines = text
+        .lines()
+        .filter(|line| !line.is_empty() && !line.starts_with('#'));
+    lines.map(str::to_owned).collect()
+}
+
+/// Fails with the command that repairs a damaged file, if there is one. Blocks.
 pub fn check(config: &BrokerConfig) -> Result<(), StorageError> {
+    check_against_copies(config)?;
     let Some(error) = directories(config).into_iter().find_map(|dir| invalid(dir)) else {
         return Ok(());
     };
