@@ -13,6 +13,7 @@ use std::ops::Range;
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
 use bytes::Buf as _;
+use ottla_storage::batch::compression::reject_legacy_frames;
 
 use super::Result;
 use super::encryption::{Cipher, OVERHEAD_BYTES};
@@ -211,7 +212,9 @@ fn compress(plain: &[u8]) -> Result<Vec<u8>> {
 }
 
 fn decompress(frame: &[u8], bytes_max: usize) -> Result<Vec<u8>> {
-    zstd::bulk::decompress(frame, bytes_max).map_err(|error| format!("decompression failed: {error}"))
+    reject_legacy_frames(frame)
+        .and_then(|()| zstd::bulk::decompress(frame, bytes_max))
+        .map_err(|error| format!("decompression failed: {error}"))
 }
 
 fn encode_sizes(sizes: &[u32]) -> Result<String> {

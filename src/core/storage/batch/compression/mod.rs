@@ -16,6 +16,8 @@ use std::io::{self, BufRead, Write};
 
 use super::{BatchError, Codec};
 use limit::Limited;
+
+pub use self::zstd::reject_legacy_frames;
 pub(crate) use lz4::repair_descriptor as repair_lz4_descriptor;
 
 /// Buffer size for decompressed data.

@@ -20,7 +20,7 @@ pub(super) fn decoder(blob: &[u8]) -> io::Result<impl BufRead + '_> {
 
 /// Fails at a frame that is not in the format of RFC 8878. Many clients cannot read the earlier formats, but libzstd accepts them if
 /// any crate of the build enables its feature `legacy`.
-fn reject_legacy_frames(mut blob: &[u8]) -> io::Result<()> {
+pub fn reject_legacy_frames(mut blob: &[u8]) -> io::Result<()> {
     while let Some(magic) = blob.first_chunk().copied().map(u32::from_le_bytes) {
         if magic != MAGICNUMBER && magic & MAGIC_SKIPPABLE_MASK != MAGIC_SKIPPABLE_START {
             return Err(io::Error::other("unknown format of a zstd frame"));
