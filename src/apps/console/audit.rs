@@ -30,7 +30,7 @@ const OTHER_NETWORKS: Owner = Owner::Network(IpAddr::V6(Ipv6Addr::UNSPECIFIED));
 
 /// The user and the outcome of an attempt. The `Debug` format escapes control characters, so a name cannot forge a line.
 pub struct Attempt<'a> {
-    pub refusals: &'a Arc<Refusals>,
+    pub refusals: &'a Arc<RefusalCounts>,
     pub owner: &'a Owner,
     pub principal: &'a str,
     pub address: IpAddr,
@@ -122,9 +122,9 @@ impl Attempt<'_> {
 
 /// The number of refused attempts of each owner in the current period, which starts with its first refusal.
 #[derive(Default)]
-pub struct Refusals(Mutex<HashMap<Owner, u64>>);
+pub struct RefusalCounts(Mutex<HashMap<Owner, u64>>);
 
-impl Refusals {
+impl RefusalCounts {
     /// Returns the new count of the owner.
     fn add(self: &Arc<Self>, owner: &Owner) -> u64 {
         let mut counts = self.0.lock();
@@ -165,7 +165,7 @@ impl Refusals {
     }
 }
 
-impl Drop for Refusals {
+impl Drop for RefusalCounts {
     fn drop(&mut self) {
         self.end_period();
     }
@@ -183,7 +183,7 @@ mod tests {
 
     #[tokio::test(start_paused = true)]
     async fn further_addresses_share_one_count_until_the_period_ends() {
-        let refusals = Arc::<Refusals>::default();
+        let refusals = Arc::<RefusalCounts>::default();
         for _ in 0..2 {
             let counts = (0..100).map(|number| refusals.add(&Owner::Network([10, 0, 0, number].into())));
             assert_eq!(counts.max(), Some(80));

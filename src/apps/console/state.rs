@@ -8,7 +8,7 @@ use ottla_client_serdes::{Decoder, Registry};
 use ottla_config::{ConsoleSettings, keys};
 use ottla_http::{BlockingPermits, FairSemaphore};
 
-use crate::audit::Refusals;
+use crate::audit::RefusalCounts;
 use crate::budget::Budget;
 use crate::connect_clusters::{self, Cluster};
 use crate::error::{Code, Error};
@@ -34,7 +34,7 @@ pub struct State {
     pub decoder: Decoder,
     pub protobuf_types: ProtobufTypes,
     pub scans: ScanThreads,
-    pub refusals: Arc<Refusals>,
+    pub refusals: Arc<RefusalCounts>,
     pub budget: Arc<Budget>,
     /// An observation and a plan of the balancer need hundreds of megabytes in a large cluster.
     pub plans: FairSemaphore,

@@ -82,6 +82,7 @@ pub struct Event {
     pub value: String,
 }
 
+/// One of the clients that run a demo application.
 pub struct Instance {
     application: &'static Application,
     bootstrap: String,

@@ -121,7 +121,7 @@ impl Partition {
     }
 
     /// Returns the replicas after the running reassignment.
-    pub fn target(&self) -> Vec<i32> {
+    pub fn target_replicas(&self) -> Vec<i32> {
         let remaining = self.replicas.iter().filter(|replica| !replica.is_removing);
         remaining.map(|replica| replica.broker).collect()
     }

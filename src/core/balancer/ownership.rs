@@ -62,7 +62,8 @@ impl<'a> Ownership<'a> {
     /// A reassignment whose target another tool has replaced is no longer the balancer's.
     pub fn owns_reassignment(&self, part: &Part<'_>) -> bool {
         let mut directives = self.directives(part.id()).iter();
-        part.current.is_reassigning() && directives.any(|directive| directive.target == part.current.target())
+        part.current.is_reassigning()
+            && directives.any(|directive| directive.target == part.current.target_replicas())
     }
 
     pub fn owns_dir_move(&self, part: &Part<'_>, broker: i32) -> bool {

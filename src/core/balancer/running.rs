@@ -175,7 +175,7 @@ fn describe(part: &Part<'_>, is_own: bool) -> RunningMove {
         topic: part.topic.name.clone(),
         partition: part.current.index,
         from: original.map(|replica| replica.broker).collect(),
-        to: part.current.target(),
+        to: part.current.target_replicas(),
         is_own,
         total_bytes: part.size_bytes * copies.clone().count() as u64,
         copied_bytes: copies

@@ -220,7 +220,8 @@ impl Driver {
             let index = usize::try_from(directive.partition.partition).unwrap_or(0);
             let partition =
                 (topics.get(&directive.partition.topic_id)).and_then(|topic| topic.partitions.get(index));
-            let has_started = partition.is_none_or(|partition| partition.target() == directive.target);
+            let has_started =
+                partition.is_none_or(|partition| partition.target_replicas() == directive.target);
             *first_seen = first_seen.filter(|time| !has_started && time.elapsed() < START_WAIT_MAX);
             is_starting |= first_seen.is_some();
         }

@@ -113,7 +113,8 @@ fn actions(
                 partition: partition.index,
             };
             // An interrupted command may have started the move.
-            if partition.target() == *target && (!partition.is_reassigning() || owned.contains(&(id, target)))
+            if partition.target_replicas() == *target
+                && (!partition.is_reassigning() || owned.contains(&(id, target)))
             {
                 continue;
             }

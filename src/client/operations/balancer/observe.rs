@@ -528,7 +528,7 @@ mod tests {
                 partitions: vec![partition],
                 authorized_operations: i32::MIN,
             };
-            topic(&metadata, earlier, later).map(|topic| topic.partitions[0].target())
+            topic(&metadata, earlier, later).map(|topic| topic.partitions[0].target_replicas())
         };
         assert_eq!(target(&[1], &none, &listed), None, "started after the metadata");
         assert_eq!(target(&[2, 1], &none, &listed), Some(vec![2]));

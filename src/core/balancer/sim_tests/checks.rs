@@ -452,7 +452,7 @@ fn check_required_work(cluster: &Cluster, round: &Round, moving: &BTreeSet<(&Str
                     || has(Directive::DrainDir(replica.broker, path))
                     || (repairs && replica.is_offline && !has(Directive::Maintenance(replica.broker)))
             };
-            let is_resized = |directive: &Directive| matches!(directive, Directive::Replicas(of, n) if *of == topic.id && *n != partition.target().len());
+            let is_resized = |directive: &Directive| matches!(directive, Directive::Replicas(of, n) if *of == topic.id && *n != partition.target_replicas().len());
             let mut remaining = partition.replicas.iter().filter(|replica| !replica.is_removing);
             let has_work =
                 remaining.any(|replica| must_leave(&replica)) || cluster.directives.iter().any(is_resized);

@@ -28,7 +28,7 @@ const OBSERVE: &[Operation] = &[Describe, DescribeConfigs];
 pub fn routes() -> Vec<Route> {
     let summary = "Describe the load of the brokers, and the work of the balancer";
     let changes = [
-        Route::change::<requests::Rebalance>(),
+        Route::change::<requests::BalanceCluster>(),
         Route::change::<requests::Decommission>(),
         Route::change::<requests::CancelDecommission>(),
         Route::change::<requests::SetReplicationFactor>(),

@@ -138,7 +138,7 @@ fn rate_option(rate: Option<Long>) -> Option<String> {
 #[derive(Deserialize)]
 #[cfg_attr(test, derive(schemars::JsonSchema))]
 #[serde(deny_unknown_fields)]
-pub struct Rebalance {
+pub struct BalanceCluster {
     scope: Scope,
     rate_bytes_per_s: Option<Long>,
 }
@@ -153,7 +153,7 @@ enum Scope {
     Fill(Vec<i32>),
 }
 
-impl Change for Rebalance {
+impl Change for BalanceCluster {
     const NAME: &'static str = "rebalance";
     const SUMMARY: &'static str = "Even out the replicas and leaders of the brokers";
     const FOLLOWS_TRAFFIC: bool = true;
