@@ -109,7 +109,7 @@ def source_with_bugs():
     for name, bug in BUGS.items():
         call = f'crate::deliberate_bugs::occurs("{name}", {bug["interval"]})'
         replace(name, bug["file"], bug["text"], bug["replacement"].replace("TEXT", bug["text"]).replace("BUG", call))
-    for crate in {"/".join(Path(bug["file"]).parts[:2]) for bug in BUGS.values()}:
+    for crate in {"/".join(Path(bug["file"]).parts[:3]) for bug in BUGS.values()}:
         files[f"{crate}/deliberate_bugs.rs"] = (HERE / "deliberate_bugs.rs").read_bytes()
         # The inserted code may cause warnings.
         files[f"{crate}/lib.rs"] = b"#![allow(warnings)]\n" + files[f"{crate}/lib.rs"]
@@ -118,7 +118,7 @@ def source_with_bugs():
         # With the same version, Cargo would reuse crates of this build in ordinary debug builds, with the bugs.
         replace("version", f"{crate}/Cargo.toml", "\nversion.workspace = true", '\nversion = "0.0.0"')
     for path in (HERE / "broker_with_bugs").iterdir():
-        files[f"src/broker_with_bugs/{path.name}"] = path.read_bytes()
+        files[f"src/apps/broker_with_bugs/{path.name}"] = path.read_bytes()
     return files
 
 
