@@ -157,7 +157,7 @@ def node_modules(name, directory):
 
 @cache
 def playwright():
-    """Returns the module playwright.sync_api. It is not in ../requirements.txt, because it is large and CI does not use it."""
+    """Returns the module playwright.sync_api. It is not in ../requirements.txt, because it is large and only the browser scenarios use it."""
     home, requirements = TARGET / "playwright", COMPAT / "console" / "requirements.txt"
 
     def install():

@@ -182,7 +182,7 @@ def test_controller_of_apache_kafka(ctx):
     for name, value in (("rate", "fast"), ("unknown", "x"), ("maintenance.1", "1")):
         assert set_key(cluster[1], name, value) == 0
     cluster.wait_for_metadata()
-    # No broker shows that the marker has expired.
+    # No broker shows that the directive has expired.
     code, output = maintenance(cluster, "begin", 2)
     assert code == 1 and "already in maintenance: 1" in output, output
     assert roll(cluster, "kafka", "--nodes", "1")[0] == [1]

@@ -1,8 +1,8 @@
 //! Deferred blocking I/O of logs: syncing new directories and rolled segments, deleting files, and rewriting
 //! checkpoints after a truncation.
 //!
-//! This crate has no threads. `replica/log_manager.rs` is notified of new entries and processes them per disk, so
-//! a disk that hangs does not delay the others.
+//! `replica/log_maintenance/log_manager.rs` is notified of new entries and processes them per disk, so a disk that
+//! hangs does not delay the others.
 
 use std::collections::HashSet;
 use std::path::PathBuf;

@@ -9,7 +9,7 @@
 //! compaction_state   compaction state of a log
 //! reconciliation     removes the records that the leader's cleaner has removed
 //! ```
-//! The crate has no threads. `replica/log_cleaner.rs` calls [`next_log`] to select a log, and [`Job::clean`].
+//! The cleaner threads in `replica/log_maintenance/log_cleaner` call [`next_log`] to select a log, and [`Job::clean`].
 
 mod compaction_state;
 mod filter;

@@ -387,7 +387,7 @@ mod tests {
         } else {
             assert!(
                 old == table(),
-                "docs/operating/metrics.md is out of date: OTTLA_WRITE_DOCS=1 cargo test -p ottla-console families"
+                "docs/operating/metrics.md is out of date: OTTLA_WRITE_DOCS=1 cargo test -p ottla-monitoring families"
             );
         }
     }
