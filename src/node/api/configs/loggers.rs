@@ -41,6 +41,8 @@ const MODULES: &[&str] = &[
     "ottla.replica",
     "ottla.startup",
     "ottla.storage",
+    "ottla.tasks",
+    "ottla.tier",
     "tokio",
 ];
 
@@ -316,6 +318,7 @@ mod tests {
             ),
             ("WARN", "INFO", "DEBUG", "INFO", "WARN")
         );
+        assert_eq!((all["ottla.tasks"], all["ottla.tier"]), ("INFO", "INFO"));
         assert!(levels.directives().contains("ottla_net=DEBUG"));
         levels.set("ottla.net", None);
         levels.set(ROOT, Some("FATAL"));
