@@ -61,7 +61,7 @@ async fn alter_resource(client: &Client, resource: &ConfigResource, changes: &Ch
 /// Returns whether the changes are SCRAM credentials. Fails if the entities cannot have one of the configs, or if
 /// credentials and quotas are mixed.
 fn changes_users(entities: &Entities, changes: &Changes) -> Result<bool, Stop> {
-    let quotas: &[&str] = if entities.has(EntityType::Ip) {
+    let quotas: &[&str] = if entities.has_type(EntityType::Ip) {
         &[IP_QUOTA]
     } else {
         &CLIENT_QUOTAS

@@ -24,7 +24,7 @@ pub async fn describe(client: &Client, entities: &Entities, all: bool) -> Result
         print_quota(&quota);
     }
     let has_default = entities.names.iter().any(String::is_empty);
-    if kind == EntityType::User && !entities.has(EntityType::Client) && !has_default {
+    if kind == EntityType::User && !entities.has_type(EntityType::Client) && !has_default {
         print_users(client, entities).await?;
     }
     Ok(())

@@ -123,10 +123,10 @@ impl Entities {
             }
         }
         for name in self.names.iter().filter(|name| !name.is_empty()) {
-            if (self.has(Broker) || self.has(BrokerLogger)) && name.parse::<i32>().is_err() {
+            if (self.has_type(Broker) || self.has_type(BrokerLogger)) && name.parse::<i32>().is_err() {
                 bail!("The id of a broker must be a number: {name}");
             }
-            if self.has(Ip) && (name.as_str(), 0).to_socket_addrs().is_err() {
+            if self.has_type(Ip) && (name.as_str(), 0).to_socket_addrs().is_err() {
                 bail!("{name} is not an IP address or the name of a host");
             }
         }
@@ -137,7 +137,7 @@ impl Entities {
         if has_entity_default && !self.can_have_default() {
             bail!("There are no defaults for {}", self.plurals());
         }
-        if self.has(BrokerLogger) && !self.has_name() {
+        if self.has_type(BrokerLogger) && !self.has_name() {
             bail!("Specify the id of the broker with --entity-name");
         }
         Ok(())
@@ -150,7 +150,7 @@ impl Entities {
         Ok(())
     }
 
-    pub fn has(&self, kind: EntityType) -> bool {
+    pub fn has_type(&self, kind: EntityType) -> bool {
         self.types.contains(&kind)
     }
 
@@ -159,7 +159,7 @@ impl Entities {
     }
 
     fn can_have_default(&self) -> bool {
-        [User, Client, Broker, Ip].iter().any(|kind| self.has(*kind))
+        [User, Client, Broker, Ip].iter().any(|kind| self.has_type(*kind))
     }
 
     pub fn plurals(&self) -> String {
