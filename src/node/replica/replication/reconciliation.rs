@@ -19,6 +19,7 @@ use ottla_base::limits::DECOMPRESSED_BATCH_BYTES_MAX;
 use ottla_base::{ErrorCode, TopicIdPartition};
 use ottla_storage::Log;
 use ottla_storage::batch::{AnyBatch, visit_records};
+use ottla_storage::batch_iter::headers_in;
 use ottla_storage::cleaner::CleanError;
 use ottla_tasks::spawn_blocking;
 use parking_lot::Mutex;
@@ -247,13 +248,10 @@ fn may_have_expired(log: &Log, now_ms: i64) -> Result<bool, ReplicaError> {
 
 /// Returns the complete batches at the start of `records`.
 fn split(records: &Bytes) -> Vec<(AnyBatch, Bytes)> {
-    let (mut rest, mut batches) = (records.clone(), Vec::new());
-    while let Ok(batch) = AnyBatch::parse(&rest)
-        && batch.size_bytes() <= rest.len()
-    {
-        batches.push((batch, rest.split_to(batch.size_bytes())));
-    }
-    batches
+    headers_in(records)
+        .map_while(Result::ok)
+        .map(|at| (at.batch, records.slice(at.position as usize..at.end() as usize)))
+        .collect()
 }
 
 /// Returns whether an offset between `offset` and the end of the batches has no record. The header of a message set of magic 0
