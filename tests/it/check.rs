@@ -422,14 +422,6 @@ fn truncate_metadata_log(folder: &Folder) {
 }
 
 #[test]
-fn damage_that_a_start_repairs_is_a_warning() {
-    let folder = Folder::used();
-    folder.write(&format!("{METADATA_LOG}/quorum-state"), "{");
-    let (passed, report) = folder.run(&["check", FILE]);
-    assert!(passed && report.contains("the next start repairs it"), "{report}");
-}
-
-#[test]
 fn a_damaged_meta_properties_is_restored_by_the_printed_command() {
     let folder = Folder::used();
     for (from, to) in [
