@@ -3,7 +3,7 @@
 
 set positional-arguments
 
-# `.ci/install-tools` installs most tools there.
+# `.ci/install-tools` installs the tools there.
 export PATH := justfile_directory() / "target/tools/bin:" + env("PATH")
 # The directory with the files of a release.
 export PACKAGES := env("PACKAGES", justfile_directory() / "target/packages")
