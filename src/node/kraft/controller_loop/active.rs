@@ -330,7 +330,7 @@ impl Active {
         self.controller.shift_sessions(set_by_ms);
         self.last_append_ms = self.last_append_ms.min(now_ms);
         for task in &mut self.periodic_tasks {
-            task.due_ms = task.due_ms.min(now_ms + task.interval_ms);
+            task.due_ms = task.due_ms.min(now_ms.saturating_add(task.interval_ms));
         }
         now_ms
     }
@@ -398,7 +398,7 @@ impl Active {
                     response: has_more,
                 } = self.run_step(task.kind, now_ms, processed_ms);
                 if !has_more || records.is_empty() {
-                    task.due_ms = now_ms + task.interval_ms;
+                    task.due_ms = now_ms.saturating_add(task.interval_ms);
                 }
                 self.append_in_batches(&records, now_ms)
             });
@@ -500,10 +500,12 @@ fn periodic_tasks(config: &BrokerConfig, now_ms: i64) -> Vec<PeriodicTask> {
     let task = |kind, interval_ms: i64| PeriodicTask {
         kind,
         interval_ms,
-        due_ms: now_ms + interval_ms,
+        due_ms: now_ms.saturating_add(interval_ms),
     };
     let fencing_ms = i64::from(config.get(keys::BROKER_SESSION_TIMEOUT_MS)) / FENCING_CHECKS_PER_SESSION;
-    let balance_ms = config.get(keys::LEADER_IMBALANCE_CHECK_INTERVAL_SECONDS) * 1000;
+    let balance_ms = config
+        .get(keys::LEADER_IMBALANCE_CHECK_INTERVAL_SECONDS)
+        .saturating_mul(1000);
     let unclean_ms = config.get(keys::UNCLEAN_LEADER_ELECTION_INTERVAL_MS);
     let tokens_ms = config.get(keys::DELEGATION_TOKEN_EXPIRY_CHECK_INTERVAL_MS);
     let mut tasks = vec![
@@ -519,4 +521,28 @@ fn periodic_tasks(config: &BrokerConfig, now_ms: i64) -> Vec<PeriodicTask> {
         tasks.push(task(PeriodicTaskKind::BalanceLeaders, balance_ms));
     }
     tasks
+}
+
+#[cfg(test)]
+mod tests {
+    use ottla_config::{BrokerConfig, Source};
+
+    use super::periodic_tasks;
+
+    #[test]
+    fn tasks_with_the_largest_interval_are_never_due() {
+        let overrides = [
+            "leader.imbalance.check.interval.seconds",
+            "delegation.token.expiry.check.interval.ms",
+            "unclean.leader.election.interval.ms",
+        ]
+        .map(|key| (key.to_owned(), i64::MAX.to_string()));
+        let source = Source {
+            file: None,
+            overrides: &overrides,
+            environment: &|_| None,
+        };
+        let tasks = periodic_tasks(&BrokerConfig::load(&source).unwrap(), 1000);
+        assert_eq!(tasks.iter().filter(|task| task.due_ms == i64::MAX).count(), 3);
+    }
 }
