@@ -92,7 +92,7 @@ impl Banner<'_> {
         }
         let url = format!("{scheme}://{}", local_name(at));
         let text = if settings.principal.is_some() && !settings.is_principal_configured {
-            format!("{url} for people, {url}/metrics for Prometheus")
+            format!("{url} for browsers, {url}/metrics for Prometheus")
         } else {
             url
         };
@@ -185,7 +185,7 @@ mod tests {
         let console = "127.0.0.1:9644".parse().expect("an address");
         let text = text(&[("log.dirs", "/var/lib/ottla")], &[console], false);
         for line in [
-            "console    http://localhost:9644 for people",
+            "console    http://localhost:9644 for browsers",
             "clients    PLAINTEXT on 127.0.0.1:9092 and [::1]:9092 (PLAINTEXT)",
             "data in    /var/lib/ottla",
             "try        ottla topic create hello\n",

@@ -46,7 +46,7 @@ fn mark_restored(disk: &Disk, dir: &Path) -> Result<String, MetadataLogError> {
         &dir.join(RESTORED),
         b"The next election needs all voters.\n",
     )?;
-    Ok("The next election waits for all voters, so that the controller with the latest metadata becomes the leader.".to_owned())
+    Ok("Start the node. The next election waits for all voters, so that the controller with the latest metadata becomes the leader.".to_owned())
 }
 
 fn set_aside(disk: &Disk, parent: &Path, dir: &Path) -> Result<String, MetadataLogError> {
