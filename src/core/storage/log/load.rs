@@ -396,11 +396,8 @@ impl UnrecoveredLog {
             known.recovery_point.min(end_offset)
         };
         // Recovery has rebuilt the indexes of all segments after the trusted ones, and they are not synced yet.
-        let trusted = trusted_count(&parts.segments, known);
-        let indexed_point = parts
-            .segments
-            .get(trusted)
-            .map_or(end.segment_base, |segment| segment.base_offset());
+        let first_rebuilt = parts.segments.get(trusted_count(&parts.segments, known));
+        let indexed_point = first_rebuilt.map_or(end.segment_base, |segment| segment.base_offset());
         let latest_epoch = parts.epochs.latest().map_or(-1, |entry| i64::from(entry.epoch));
         let seeds = Uuid::new_v4().as_u64_pair();
         Arc::new_cyclic(|me| Log {
