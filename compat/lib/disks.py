@@ -135,6 +135,8 @@ class Disk:
 
     def make_unreadable(self, path, position):
         """Makes reads of one page of a file fail with EIO: moves it to the last block of the device, and then shrinks the device."""
+        # With delayed allocation, the file could otherwise get blocks after those of the filler, and all of it would become unreadable.
+        _run("sync", path)
         self.fill()
         filler = self.path / "filler"
         extents = re.findall(r"\d+: +\d+\.\. *(\d+): +\d+\.\. *(\d+):", _run("filefrag", "-v", filler))
@@ -142,7 +144,6 @@ class Disk:
         # The move needs free blocks.
         _run("fallocate", "--punch-hole", "--length", logical * PAGE, filler)
         with open(path, "r+b") as file, open(filler, "r+b") as donor:
-            os.fsync(file.fileno())
             fcntl.ioctl(file, _EXT4_IOC_MOVE_EXT, struct.pack("IIQQQQ", 0, donor.fileno(), position // PAGE, logical, 1, 0))
             os.fsync(file.fileno())
             os.posix_fadvise(file.fileno(), 0, 0, os.POSIX_FADV_DONTNEED)
