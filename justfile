@@ -78,7 +78,7 @@ build:
 compat *arguments:
     compat/run "$@"
 
-# Run the compat checks of CI with the debug build: each client and feature, scenarios of each area, and the console in a browser.
+# Run the compat checks of CI with the debug build: the common clients, scenarios of each area, and the console in a browser.
 compat-ci $OTTLA_BIN="target/debug/ottla":
     cargo build --workspace --bin ottla --bin ottla-checker
     compat/run -m "ci and not alone" -n 4 --junitxml="$PWD/target/ci/compat.xml"

@@ -41,7 +41,6 @@ def test_install(ctx):
     assert not failures, "\n".join(failures)
 
 
-@pytest.mark.ci
 @pytest.mark.timeout(1800)
 def test_rdkafka(ctx):
     """rdkafka."""
@@ -83,7 +82,6 @@ def test_franz_go(ctx):
     life(ctx, "franz-go", COMMON, CODECS)
 
 
-@pytest.mark.ci
 @pytest.mark.timeout(1800)
 def test_sarama(ctx):
     """sarama."""

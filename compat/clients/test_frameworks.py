@@ -12,7 +12,7 @@ from build import java_classes, maven_jars
 from harness import CheckFailed, Result, eventually
 from jvm import java_command
 
-pytestmark = [pytest.mark.ci, pytest.mark.timeout(900)]
+pytestmark = pytest.mark.timeout(900)
 
 HERE = Path(__file__).resolve().parent
 SHARED = {"spring": ("Check", "Steps"), "flink": ("Check", "Steps", "Kafka")}
@@ -50,6 +50,7 @@ class App(Beside):
         report(Result(" ".join(self.command), self.text(), "", rc), steps)
 
 
+@pytest.mark.ci
 def test_spring(ctx):
     """Spring listeners process exactly once despite kill -9 of the broker."""
     broker = ctx.new_broker()

@@ -16,7 +16,7 @@ from build import locked, maven_jars, need
 from harness import expect, expect_in
 from jvm import COMPAT
 
-pytestmark = [pytest.mark.ci, pytest.mark.ottla]
+pytestmark = pytest.mark.ottla
 
 PACKAGES = COMPAT.parent / "packaging" / "test-brokers"
 
@@ -25,6 +25,7 @@ def build_package(ctx, language, *options):
     return ctx.sh(sys.executable, PACKAGES / "build", language, os.environ["OTTLA_BIN"], "--out", ctx.work_dir, *options).lines[-1]
 
 
+@pytest.mark.ci
 def test_cleanup(ctx):
     """test-cluster removes its data when its input closes or a signal arrives."""
     command, log = [os.environ["OTTLA_BIN"], "test-cluster", "--nodes", "3"], ctx.work_dir / "test-cluster.log"
@@ -50,6 +51,7 @@ def test_python(ctx):
     ctx.sh(interpreter, "-m", "pytest", "-p", "no:cacheprovider", "--strict-markers", PACKAGES / "python" / "example", env=environment)
 
 
+@pytest.mark.ci
 @pytest.mark.timeout(1800)
 def test_node(ctx):
     """The Node.js example passes with the npm package."""
