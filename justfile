@@ -83,7 +83,7 @@ compat-ci $OTTLA_BIN="target/debug/ottla":
     cargo build --workspace --bin ottla --bin ottla-checker
     compat/run -m "ci and not alone" -n 4 --junitxml="$PWD/target/ci/compat.xml"
     OTTLA_TOOLS="$OTTLA_BIN" compat/run -m "ci and ottla_tools" -n 4 --junitxml="$PWD/target/ci/tools.xml"
-    compat/run -m "ci and alone" --junitxml="$PWD/target/ci/browser.xml"
+    CONSOLE_RECORDS=10000 compat/run -m "ci and alone" --junitxml="$PWD/target/ci/browser.xml"
 
 # Run all compat checks, except those that need Docker or programs from outside the package registries.
 compat-full: build
