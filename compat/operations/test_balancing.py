@@ -360,7 +360,8 @@ def test_way_back(ctx):
     hold(cluster, 1, 2)
     command = Command(cluster, "broker", "decommission", 3, "--yes")
     running(cluster)
-    for node in cluster.nodes.values():
+    # A restart resets the throttle of a destination. If the drain ended before broker 3 restarts, that broker would be unregistered.
+    for node in sorted(cluster.nodes.values(), key=lambda node: node.id in (1, 2)):
         node.stop()
         node.hand_over("kafka").start()
     hold(cluster, 1, 2, bytes_per_s=None)
