@@ -92,9 +92,24 @@ def test_all_segments_are_removed(ctx):
     expect_values(cluster, "t", values)
 
 
+def test_empty_leader_waits_for_a_stopped_replica(ctx):
+    """Apache Kafka would elect the empty replica at once. The partition has no leader until the other one returns."""
+    cluster = tiered_cluster(ctx, 4)
+    cluster.create("t", [1, 2], **DELAYED)
+    values = write_local_segments(cluster)
+    cluster[2].stop()
+    restart_without(cluster, {1: [int(path.stem) for path in cluster[1].segments("t")]})
+    cluster.wait_for_brokers([1, 3, 4])
+    cluster.wait_for("t", leader=-1)
+    stays(lambda: cluster.state("t").leader == -1, "the partition has no leader", 2)
+    cluster[2].start()
+    cluster.wait_for("t", isr=[1, 2])
+    expect_values(cluster, "t", values)
+
+
 def test_producers_continue_with_incomplete_followers(ctx):
     """An operator frees space on all brokers. The leader hands over, but the ISR does not stay below its minimum."""
-    cluster = tiered_cluster(ctx, 3)
+    cluster = tiered_cluster(ctx, 4)
     cluster.create("t", [1, 2, 3], min_insync_replicas=2, **DELAYED)
     values = write_local_segments(cluster)
     restart_without(cluster, {1: [0, 1], 2: [0, 1], 3: []})

@@ -37,8 +37,8 @@ impl Tier {
     }
 
     /// Fails, and keeps this replica out of the ISR, if in-sync replicas have some of the `missing` offsets on their disks. They have a
-    /// lower local start offset, so two replicas never leave in favor of each other. A leader needs one of them. A follower needs
-    /// `min.insync.replicas`, so that the producers can continue.
+    /// lower local start offset, so two replicas never leave in favor of each other. A leader leaves if there is one such replica. A
+    /// follower leaves only if there are at least `min.insync.replicas`, so that writes with `acks=all` continue.
     pub(crate) async fn compare_with_replicas(
         &self,
         partition: &Partition,

@@ -30,7 +30,7 @@ impl Tier {
         let (id, peer) = (partition.id(), self.metadata.peer(leader)?);
         let first_fetched = self.first_fetched_offset(&peer, partition, position).await?;
         self.metadata.catch_up(self.metadata.index_of(id)).await?;
-        // The follower keeps its records without a remote copy in the quarantine.
+        // The follower is about to discard its log. The tiered end determines which of its records go to the quarantine.
         let (tier, replica) = (self.clone(), partition.clone());
         spawn_blocking(move || tier.update_tiered_end(&replica)).await??;
         let candidates: Vec<_> = self.metadata.with(id, |segments| {

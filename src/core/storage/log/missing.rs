@@ -210,7 +210,8 @@ impl Log {
 
     /// Returns the offset gaps between the segments from `offset` on, starting with the last one. Blocks.
     ///
-    /// Omits the gaps before a sign of compaction, which may have removed their tombstones and transaction markers.
+    /// Stops at the last segment that appears compacted. The records of earlier gaps could return without their tombstones and
+    /// transaction markers.
     pub fn gaps_between_segments(&self, offset: i64) -> Result<Vec<Range<i64>>> {
         let (segments, mut gaps) = (self.segments(), Vec::new());
         for segment in segments.iter().skip(index_of(&segments, offset)).rev() {

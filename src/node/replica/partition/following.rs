@@ -166,7 +166,7 @@ impl Partition {
     ) -> Result<(), ReplicaError> {
         self.if_unchanged(position, |log| {
             tracing::info!(partition = %self.name, from = position.offset, to = prefix.end_offset, "skipping the records in remote storage");
-            // The leader may have lost segments before their copy.
+            // This replica may have the only copy of records that the leader has lost before their upload.
             log.keep_committed_records(log.tiered_end().max(leader_start))?;
             Ok(log.restart_after(leader_start.max(0), prefix)?)
         })
