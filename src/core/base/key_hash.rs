@@ -1,9 +1,25 @@
-//! The hash with which Kafka's producers map keys to partitions.
+//! Hashes of keys that must equal those of Apache Kafka and its clients.
 
 /// Returns the partition for a key. All clients must agree on it, so that records with the same key stay in order.
 pub fn partition_of_key(key: &[u8], partitions: usize) -> i32 {
     let hash = murmur2(key) & 0x7fff_ffff;
     (hash as usize % partitions.max(1)) as i32
+}
+
+/// Returns the result of Java's `String.hashCode`.
+pub fn java_hash_code(text: &str) -> i32 {
+    text.encode_utf16().fold(0, |hash: i32, unit| {
+        hash.wrapping_mul(31).wrapping_add(i32::from(unit))
+    })
+}
+
+/// Returns the sort key for the order in which Kafka's coordinators list groups and members. Their hash tables use
+/// Fibonacci hashing. Ids that share a slot there may have another order.
+pub fn listing_order(id: &str) -> u64 {
+    const GOLDEN_RATIO: u64 = 0x9e37_79b9_7f4a_7c15;
+    i64::from(java_hash_code(id))
+        .cast_unsigned()
+        .wrapping_mul(GOLDEN_RATIO)
 }
 
 /// MurmurHash2 with the seed of Kafka's clients.
@@ -31,6 +47,12 @@ fn murmur2(data: &[u8]) -> u32 {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn ids_are_listed_in_the_order_of_kafka() {
+        assert!(listing_order("grp-4") < listing_order("grp-1"));
+        assert!(listing_order("member-2") < listing_order("member-1"));
+    }
 
     #[test]
     fn hashes_are_those_of_kafka() {

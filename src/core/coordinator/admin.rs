@@ -5,7 +5,7 @@ use std::collections::BTreeSet;
 use ottla_base::ErrorCode;
 
 use crate::classic::State;
-use crate::command::{DescribedGroup, ListGroups, ListedGroup, Response};
+use crate::command::{DescribedGroup, Descriptions, HeartbeatError, ListGroups, ListedGroup, Response};
 use crate::machine::{Outcome, Token};
 use crate::records::{GroupKey, Record};
 use crate::shard::GroupShard;
@@ -18,11 +18,7 @@ impl GroupShard {
         let describe = |id: String| match self.groups.get(id.as_str()) {
             Some(group) => group.described(),
             None => DescribedGroup {
-                message: Some(if self.has_group(&id) || self.share.contains(&id) {
-                    format!("Group {id} is not a classic group.")
-                } else {
-                    format!("Group {id} not found.")
-                }),
+                message: Some(self.not_found_message("classic", &id)),
                 group_id: id,
                 error: ErrorCode::GroupIdNotFound,
                 state: DEAD,
@@ -32,6 +28,49 @@ impl GroupShard {
             },
         };
         ids.into_iter().map(describe).collect()
+    }
+
+    /// Describes consumer, share or streams groups. `describe` returns `None` if no group of that type has the id.
+    pub(crate) fn describe_each<T>(
+        &self,
+        group_type: &str,
+        ids: Vec<String>,
+        describe: impl Fn(&str) -> Option<T>,
+    ) -> Descriptions<T> {
+        let with_id = |id: String| {
+            let described = describe(&id).ok_or_else(|| self.not_found_message(group_type, &id));
+            (id, described)
+        };
+        ids.into_iter().map(with_id).collect()
+    }
+
+    fn is_id_in_use(&self, id: &str) -> bool {
+        self.has_group(id) || self.share.contains(id)
+    }
+
+    /// Returns the message of GROUP_ID_NOT_FOUND for a request that needs a group of this type.
+    fn not_found_message(&self, group_type: &str, id: &str) -> String {
+        if self.is_id_in_use(id) {
+            format!("Group {id} is not a {group_type} group.")
+        } else {
+            format!("Group {id} not found.")
+        }
+    }
+
+    /// Returns GROUP_ID_NOT_FOUND for a heartbeat. `group_type` is capitalized.
+    pub(crate) fn no_group_for_heartbeat(
+        &self,
+        group_type: &str,
+        id: &str,
+        member_epoch: i32,
+    ) -> HeartbeatError {
+        let is_leaving = member_epoch < 0;
+        let message = if is_leaving || self.is_id_in_use(id) {
+            self.not_found_message(&group_type.to_lowercase(), id)
+        } else {
+            format!("{group_type} group {id} not found.")
+        };
+        HeartbeatError::new(ErrorCode::GroupIdNotFound, message)
     }
 
     pub(crate) fn list(&self, filter: &ListGroups) -> Vec<ListedGroup> {

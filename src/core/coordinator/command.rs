@@ -21,6 +21,9 @@ pub use consumer::*;
 pub use share::*;
 pub use streams::*;
 
+/// Group ids, each with its description or with the message of GROUP_ID_NOT_FOUND.
+pub type Descriptions<T> = Vec<(String, Result<T, String>)>;
+
 #[derive(Clone, Debug)]
 pub enum Command {
     Join(JoinGroup),
@@ -95,13 +98,11 @@ pub enum Response {
     Offsets(Vec<TopicErrors>),
     FetchedOffsets(Vec<FetchedTopic>),
     ConsumerHeartbeat(Result<ConsumerHeartbeatResponse, HeartbeatError>),
-    DescribedConsumerGroups(Vec<DescribedConsumerGroup>),
+    DescribedConsumerGroups(Descriptions<DescribedConsumerGroup>),
     StreamsHeartbeat(Result<Box<StreamsHeartbeatResponse>, HeartbeatError>),
-    /// By group id; `None` for groups that do not exist.
-    DescribedStreamsGroups(Vec<(String, Option<DescribedStreamsGroup>)>),
+    DescribedStreamsGroups(Descriptions<DescribedStreamsGroup>),
     ShareHeartbeat(Result<ShareHeartbeatResponse, HeartbeatError>),
-    /// By group id; `None` for groups that do not exist.
-    DescribedShareGroups(Vec<(String, Option<DescribedShareGroup>)>),
+    DescribedShareGroups(Descriptions<DescribedShareGroup>),
     ShareStates(ShareStatesResponse),
     /// Resolutions to run on a blocking thread. The result of each is returned with [`Command::RegexesResolved`].
     ResolveRegexes(Vec<RegexResolution>),
@@ -129,10 +130,32 @@ impl HeartbeatError {
         Self::new(ErrorCode::StreamsInvalidTopology, message)
     }
 
+    /// Rejects a heartbeat in which one of these ids is blank.
+    fn check_ids(
+        member_id: &str,
+        group_id: &str,
+        instance_id: Option<&str>,
+        rack_id: Option<&str>,
+    ) -> Result<(), Self> {
+        let ids = [
+            ("MemberId", Some(member_id)),
+            ("GroupId", Some(group_id)),
+            ("InstanceId", instance_id),
+            ("RackId", rack_id),
+        ];
+        let is_blank = |id: &str| id.bytes().all(|byte| byte <= b' ');
+        match ids.into_iter().find(|(_, id)| id.is_some_and(is_blank)) {
+            Some((field, _)) => Err(Self::new(
+                ErrorCode::InvalidRequest,
+                format!("{field} can't be empty."),
+            )),
+            None => Ok(()),
+        }
+    }
+
     /// Returns the error with which a consumer or share group rejects a member.
-    pub(crate) fn of_member(error: ErrorCode, group_type: &str, group_id: &str, member_id: &str) -> Self {
+    pub(crate) fn of_member(error: ErrorCode, group_id: &str, member_id: &str) -> Self {
         let message = match error {
-            ErrorCode::GroupIdNotFound => format!("{group_type} group {group_id} not found."),
             ErrorCode::UnknownMemberId => format!("Member {member_id} is not a member of group {group_id}."),
             ErrorCode::FencedMemberEpoch => format!(
                 "The epoch of member {member_id} is fenced. The member must abandon all its partitions and rejoin."

@@ -91,15 +91,15 @@ requests! {
         DescribeGroups(ids) => Command::Describe(ids);
         Response::Described(groups) => groups;
     }
-    DescribeConsumerGroups => Vec<DescribedConsumerGroup> {
+    DescribeConsumerGroups => Descriptions<DescribedConsumerGroup> {
         DescribeConsumerGroups(ids) => Command::DescribeConsumerGroups(ids);
         Response::DescribedConsumerGroups(groups) => groups;
     }
-    DescribeStreamsGroups => Vec<(String, Option<DescribedStreamsGroup>)> {
+    DescribeStreamsGroups => Descriptions<DescribedStreamsGroup> {
         DescribeStreamsGroups(ids) => Command::DescribeStreamsGroups(ids);
         Response::DescribedStreamsGroups(groups) => groups;
     }
-    DescribeShareGroups => Vec<(String, Option<DescribedShareGroup>)> {
+    DescribeShareGroups => Descriptions<DescribedShareGroup> {
         DescribeShareGroups(ids) => Command::DescribeShareGroups(ids);
         Response::DescribedShareGroups(groups) => groups;
     }

@@ -224,17 +224,19 @@ impl GroupShard {
             Command::ConsumerHeartbeat(request) => self.consumer_heartbeat(request, token, now),
             Command::DescribeConsumerGroups(ids) => {
                 let default_assignor = self.config.managed.consumer.default_assignor;
-                let described = self.consumer.describe(ids, &self.topics, default_assignor);
+                let described = self.describe_each("consumer", ids, |id| {
+                    self.consumer.describe(id, &self.topics, default_assignor)
+                });
                 Outcome::respond(token, Response::DescribedConsumerGroups(described))
             }
             Command::StreamsHeartbeat(request) => self.streams_heartbeat(&request, token, now),
-            Command::DescribeStreamsGroups(ids) => Outcome::respond(
-                token,
-                Response::DescribedStreamsGroups(self.streams.describe(ids)),
-            ),
+            Command::DescribeStreamsGroups(ids) => {
+                let described = self.describe_each("streams", ids, |id| self.streams.describe(id));
+                Outcome::respond(token, Response::DescribedStreamsGroups(described))
+            }
             Command::ShareHeartbeat(request) => self.share_heartbeat(&request, token, now),
             Command::DescribeShareGroups(ids) => {
-                let described = self.share.describe(ids, &self.topics);
+                let described = self.describe_each("share", ids, |id| self.share.describe(id, &self.topics));
                 Outcome::respond(token, Response::DescribedShareGroups(described))
             }
             Command::ShareStates(request) => self.share_states(request, token),

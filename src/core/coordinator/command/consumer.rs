@@ -41,34 +41,36 @@ impl ConsumerHeartbeat {
     /// Checks the parts of a heartbeat that do not depend on the group.
     pub fn validate(&self, assignors: &[Assignor]) -> Result<(), HeartbeatError> {
         let invalid = |message: &str| Err(HeartbeatError::new(ErrorCode::InvalidRequest, message));
-        let is_empty = |text: &Option<String>| text.as_deref() == Some("");
+        HeartbeatError::check_ids(
+            &self.member_id,
+            &self.group_id,
+            self.instance_id.as_deref(),
+            self.rack_id.as_deref(),
+        )?;
         let is_joining = self.member_epoch == 0;
-        let joins_badly = self.rebalance_timeout_ms == -1
-            || self.owned.as_ref().is_none_or(|owned| !owned.is_empty())
-            || (self.topic_names.is_none() && self.topic_regex.is_none());
         if self.member_epoch < -2 {
-            return invalid(&format!("MemberEpoch {} is invalid.", self.member_epoch));
+            return invalid("MemberEpoch is invalid.");
         }
-        if self.group_id.is_empty()
-            || self.member_id.is_empty()
-            || is_empty(&self.instance_id)
-            || is_empty(&self.rack_id)
-        {
-            return invalid("Ids must not be empty.");
+        if is_joining && self.rebalance_timeout_ms == -1 {
+            return invalid("RebalanceTimeoutMs must be provided in first request.");
         }
-        if is_joining && joins_badly {
+        if is_joining && self.owned.as_ref().is_none_or(|owned| !owned.is_empty()) {
+            return invalid("TopicPartitions must be empty when (re-)joining.");
+        }
+        if is_joining && self.topic_names.is_none() && self.topic_regex.is_none() {
             return invalid(
-                "A joining member must provide RebalanceTimeoutMs and its subscription, and must not own partitions.",
+                "Either SubscribedTopicNames or SubscribedTopicRegex must be non-null when (re-)joining.",
             );
         }
         if self.member_epoch == -2 && self.instance_id.is_none() {
-            return invalid("A member that leaves with MemberEpoch -2 must provide InstanceId.");
+            return invalid("InstanceId can't be null.");
         }
         let supported = || assignors.iter().map(|assignor| assignor.name());
         match self.server_assignor.as_deref() {
             Some(name) if !supported().any(|known| known == name) => {
                 let names = supported().collect::<Vec<_>>().join(", ");
-                let message = format!("Assignor {name} is not supported. Supported assignors: {names}.");
+                let message =
+                    format!("ServerAssignor {name} is not supported. Supported assignors: {names}.");
                 Err(HeartbeatError::new(ErrorCode::UnsupportedAssignor, message))
             }
             _ => Ok(()),
@@ -88,26 +90,11 @@ pub struct ConsumerHeartbeatResponse {
 #[derive(Clone, Debug, PartialEq)]
 pub struct DescribedConsumerGroup {
     pub group_id: String,
-    pub error: ErrorCode,
     pub state: &'static str,
     pub epoch: i32,
     pub assignment_epoch: i32,
     pub assignor: String,
     pub members: Vec<DescribedConsumerMember>,
-}
-
-impl DescribedConsumerGroup {
-    pub fn not_found(group_id: String) -> Self {
-        Self {
-            group_id,
-            error: ErrorCode::GroupIdNotFound,
-            state: "Dead",
-            epoch: 0,
-            assignment_epoch: 0,
-            assignor: String::new(),
-            members: Vec::new(),
-        }
-    }
 }
 
 #[derive(Clone, Debug, PartialEq)]

@@ -3,9 +3,8 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use ottla_base::{ErrorCode, Uuid};
-use thiserror::Error;
 
-use super::DescribedTopic;
+use super::{DescribedTopic, HeartbeatError};
 pub use crate::modern_group::assignment::Partitions;
 
 /// ShareGroupHeartbeat request. Omitted fields have not changed since the last heartbeat.
@@ -21,29 +20,17 @@ pub struct ShareHeartbeat {
     pub topic_names: Option<Vec<String>>,
 }
 
-/// Why a ShareGroupHeartbeat request is invalid. The message is sent to the client.
-#[derive(Debug, Error, PartialEq, Eq)]
-pub enum ShareHeartbeatError {
-    #[error("Ids must not be empty.")]
-    EmptyId,
-    #[error("MemberEpoch must be 0 to join, -1 to leave, or the current epoch.")]
-    InvalidMemberEpoch,
-    #[error("A joining member must provide SubscribedTopicNames.")]
-    MissingSubscription,
-}
-
 impl ShareHeartbeat {
     /// Checks the parts of a heartbeat that do not depend on the group.
-    pub fn validate(&self) -> Result<(), ShareHeartbeatError> {
-        if self.group_id.is_empty() || self.member_id.is_empty() || self.rack_id.as_deref() == Some("") {
-            return Err(ShareHeartbeatError::EmptyId);
-        }
+    pub fn validate(&self) -> Result<(), HeartbeatError> {
+        let invalid = |message: &str| Err(HeartbeatError::new(ErrorCode::InvalidRequest, message));
+        HeartbeatError::check_ids(&self.member_id, &self.group_id, None, self.rack_id.as_deref())?;
         if self.member_epoch < -1 {
-            return Err(ShareHeartbeatError::InvalidMemberEpoch);
+            return invalid("MemberEpoch is invalid.");
         }
         let subscribes = self.topic_names.as_ref().is_some_and(|names| !names.is_empty());
         if self.member_epoch == 0 && !subscribes {
-            Err(ShareHeartbeatError::MissingSubscription)
+            invalid("SubscribedTopicNames must be set in first request.")
         } else {
             Ok(())
         }

@@ -45,27 +45,35 @@ impl StreamsHeartbeat {
     pub fn validate(&self) -> Result<(), HeartbeatError> {
         let invalid = |message: &str| Err(HeartbeatError::new(ErrorCode::InvalidRequest, message));
         let is_joining = self.member_epoch == 0;
-        let has_empty_id = [&self.instance_id, &self.rack_id]
-            .iter()
-            .any(|id| id.as_deref() == Some(""));
-        if self.group_id.is_empty() || self.member_id.is_empty() || has_empty_id {
-            return invalid("Ids must not be empty.");
-        }
+        HeartbeatError::check_ids(
+            &self.member_id,
+            &self.group_id,
+            self.instance_id.as_deref(),
+            self.rack_id.as_deref(),
+        )?;
         if self.member_epoch < LEAVE_STATIC_EPOCH {
-            return invalid("MemberEpoch must be 0 to join, -1 or -2 to leave, or the current epoch.");
+            return invalid(&format!(
+                "MemberEpoch is {}, but must be greater than or equal to -2.",
+                self.member_epoch
+            ));
         }
         if self.member_epoch == LEAVE_STATIC_EPOCH && self.instance_id.is_none() {
-            return invalid("A member that leaves with MemberEpoch -2 must provide InstanceId.");
+            return invalid("InstanceId can't be null.");
         }
         if is_joining && self.rebalance_timeout_ms == -1 {
-            return invalid("A joining member must provide RebalanceTimeoutMs.");
+            return invalid("RebalanceTimeoutMs must be provided in first request.");
         }
         if is_joining && self.owned.as_ref().is_none_or(|owned| !owned.is_empty()) {
-            return invalid("A joining member must provide empty lists of tasks.");
+            let role = match &self.owned {
+                Some(owned) if owned.active.is_empty() && owned.standby.is_empty() => "Warmup",
+                Some(owned) if owned.active.is_empty() => "Standby",
+                _ => "Active",
+            };
+            return invalid(&format!("{role}Tasks must be empty when (re-)joining."));
         }
         match &self.topology {
             Some(topology) if is_joining => crate::streams::check_topology(topology),
-            None if is_joining => invalid("A joining member must provide its topology."),
+            None if is_joining => invalid("Topology must be non-null when (re-)joining."),
             Some(_) => invalid("Topology can only be provided when (re-)joining."),
             None => Ok(()),
         }

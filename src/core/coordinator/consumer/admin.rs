@@ -1,7 +1,5 @@
 //! Description of a consumer group for administrators.
 
-use ottla_base::ErrorCode;
-
 use super::assignor::Assignor;
 use super::group::{Consumer, ConsumerGroup};
 use super::member::Member;
@@ -13,15 +11,11 @@ use crate::modern_group::topics::Topics;
 impl ModernGroups<Consumer> {
     pub fn describe(
         &self,
-        ids: Vec<String>,
+        id: &str,
         topics: &Topics,
         default_assignor: Assignor,
-    ) -> Vec<DescribedConsumerGroup> {
-        let describe = |id: String| match self.groups.get(id.as_str()) {
-            Some(group) => group.described(topics, default_assignor),
-            None => DescribedConsumerGroup::not_found(id),
-        };
-        ids.into_iter().map(describe).collect()
+    ) -> Option<DescribedConsumerGroup> {
+        Some(self.groups.get(id)?.described(topics, default_assignor))
     }
 }
 
@@ -29,7 +23,6 @@ impl ConsumerGroup {
     fn described(&self, topics: &Topics, default_assignor: Assignor) -> DescribedConsumerGroup {
         DescribedConsumerGroup {
             group_id: self.id.to_string(),
-            error: ErrorCode::None,
             state: self.state().name(),
             epoch: self.epoch,
             assignment_epoch: self.assignment_epoch,

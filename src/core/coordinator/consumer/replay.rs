@@ -38,7 +38,11 @@ impl ModernGroups<Consumer> {
                     let (regexes, regex) = (&mut group.details.regexes, key.regular_expression.clone());
                     match value.map(ResolvedRegex::from_record) {
                         Some(resolved) => regexes.insert(regex, resolved),
-                        None => regexes.remove(&regex),
+                        None => {
+                            // The next subscription to this expression must be resolved at once.
+                            group.details.matches.remove(&regex);
+                            regexes.remove(&regex)
+                        }
                     };
                 });
             }

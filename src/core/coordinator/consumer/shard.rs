@@ -28,6 +28,7 @@ impl GroupShard {
         let id: Arc<str> = request.group_id.as_str().into();
         let step = if request.member_epoch < 0 {
             self.consumer_leave(&id, &request, now)
+                .map_err(|error| self.consumer_error(error, &request))
         } else {
             self.consumer_beat(&id, &request, now)
         };
@@ -36,13 +37,19 @@ impl GroupShard {
         }
         let (step, result) = match step {
             Ok((step, response)) => (step, Ok(response)),
-            Err(error) => {
-                let error = HeartbeatError::of_member(error, "Consumer", &id, &request.member_id);
-                (GroupOutcome::default(), Err(error))
-            }
+            Err(error) => (GroupOutcome::default(), Err(error)),
         };
         let response = Some((token, Response::ConsumerHeartbeat(result)));
         self.write_outcome(id, GroupOutcome { response, ..step })
+    }
+
+    fn consumer_error(&self, error: ErrorCode, request: &ConsumerHeartbeat) -> HeartbeatError {
+        match error {
+            ErrorCode::GroupIdNotFound => {
+                self.no_group_for_heartbeat("Consumer", &request.group_id, request.member_epoch)
+            }
+            _ => HeartbeatError::of_member(error, &request.group_id, &request.member_id),
+        }
     }
 
     fn consumer_leave(
@@ -77,15 +84,13 @@ impl GroupShard {
         id: &Arc<str>,
         request: &ConsumerHeartbeat,
         now: Now,
-    ) -> Result<(GroupOutcome, ConsumerHeartbeatResponse), ErrorCode> {
+    ) -> Result<(GroupOutcome, ConsumerHeartbeatResponse), HeartbeatError> {
         let config = self.managed_config(id);
         let config = &config.consumer;
-        let (new_group, records) = self.group_for_join(id, request.member_epoch == 0, config)?;
+        let (new_group, records) = self.group_for_join(id, request, config)?;
         let is_upgrade = new_group.as_ref().is_some_and(|group| !group.is_empty());
-        let group = match &new_group {
-            Some(group) => group,
-            None => self.consumer.groups.get(id).ok_or(ErrorCode::GroupIdNotFound)?,
-        };
+        let group = new_group.as_ref().or_else(|| self.consumer.groups.get(id));
+        let group = group.ok_or_else(|| self.consumer_error(ErrorCode::GroupIdNotFound, request))?;
         let update = MemberUpdate {
             group,
             topics: &self.topics,
@@ -106,7 +111,9 @@ impl GroupShard {
             response,
             member,
             reconciled,
-        } = update.heartbeat(request)?;
+        } = update
+            .heartbeat(request)
+            .map_err(|error| self.consumer_error(error, request))?;
         self.hash_checked(id, &records);
         self.member_timers
             .start(Wait::Session, id, &member.id, session_ms, now);
@@ -137,14 +144,14 @@ impl GroupShard {
     fn group_for_join(
         &self,
         id: &Arc<str>,
-        may_create: bool,
+        request: &ConsumerHeartbeat,
         config: &ConsumerGroupConfig,
-    ) -> Result<(Option<ConsumerGroup>, Vec<Record>), ErrorCode> {
+    ) -> Result<(Option<ConsumerGroup>, Vec<Record>), HeartbeatError> {
         if self.consumer.contains(id) {
             return Ok((None, Vec::new()));
         }
-        if !may_create || self.streams.contains(id) || self.share.contains(id) {
-            return Err(ErrorCode::GroupIdNotFound);
+        if request.member_epoch != 0 || self.streams.contains(id) || self.share.contains(id) {
+            return Err(self.consumer_error(ErrorCode::GroupIdNotFound, request));
         }
         let Some(classic) = self.groups.get(id) else {
             return Ok((Some(ConsumerGroup::new(id.clone())), Vec::new()));

@@ -69,7 +69,7 @@ pub fn response(response: &Response) -> String {
             format!("{}-{}", topic.name, join(&topic.partitions, partition))
         }),
         Response::ConsumerHeartbeat(Ok(response)) => consumer::response(response),
-        Response::ConsumerHeartbeat(Err(rejected)) => rejected.error.to_string(),
+        Response::ConsumerHeartbeat(Err(rejected)) => rejection(rejected),
         Response::DescribedConsumerGroups(groups) => join(groups, consumer::described),
         Response::StreamsHeartbeat(response) => streams::response(response),
         Response::DescribedStreamsGroups(groups) => join(groups, streams::described),
@@ -79,6 +79,13 @@ pub fn response(response: &Response) -> String {
         Response::ShareStates(response) => share::states(response),
         Response::Done => "done".to_owned(),
         Response::Failed(error) => format!("failed {error}"),
+    }
+}
+
+fn rejection(rejected: &HeartbeatError) -> String {
+    match rejected.error {
+        ErrorCode::GroupIdNotFound => format!("{} {:?}", rejected.error, rejected.message),
+        error => error.to_string(),
     }
 }
 

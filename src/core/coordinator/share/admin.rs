@@ -11,13 +11,8 @@ use crate::modern_group::topics::Topics;
 use crate::records::Record;
 
 impl ModernGroups<Share> {
-    /// Describes the groups in the order of `ids`; `None` for unknown groups.
-    pub fn describe(&self, ids: Vec<String>, topics: &Topics) -> Vec<(String, Option<DescribedShareGroup>)> {
-        let describe = |id: String| {
-            let group = self.groups.get(id.as_str());
-            (id, group.map(|group| group.described(topics)))
-        };
-        ids.into_iter().map(describe).collect()
+    pub fn describe(&self, id: &str, topics: &Topics) -> Option<DescribedShareGroup> {
+        Some(self.groups.get(id)?.described(topics))
     }
 }
 

@@ -28,7 +28,12 @@ impl GroupShard {
         let (step, result) = match step {
             Ok((step, response)) => (step, Ok(response)),
             Err(error) => {
-                let error = HeartbeatError::of_member(error, "Share", &id, &request.member_id);
+                let error = match error {
+                    ErrorCode::GroupIdNotFound => {
+                        self.no_group_for_heartbeat("Share", &id, request.member_epoch)
+                    }
+                    _ => HeartbeatError::of_member(error, &id, &request.member_id),
+                };
                 (GroupOutcome::default(), Err(error))
             }
         };

@@ -9,13 +9,8 @@ use crate::modern_group::ModernGroups;
 use crate::records::{InternalTopic, Record, Subtopology};
 
 impl ModernGroups<Streams> {
-    /// Describes the groups in the order of `ids`; `None` for unknown groups.
-    pub fn describe(&self, ids: Vec<String>) -> Vec<(String, Option<DescribedStreamsGroup>)> {
-        let describe = |id: String| {
-            let described = self.groups.get(id.as_str()).map(StreamsGroup::described);
-            (id, described)
-        };
-        ids.into_iter().map(describe).collect()
+    pub fn describe(&self, id: &str) -> Option<DescribedStreamsGroup> {
+        Some(self.groups.get(id)?.described())
     }
 }
 

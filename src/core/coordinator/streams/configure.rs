@@ -146,7 +146,7 @@ impl Counting<'_> {
         if missing.is_empty() {
             return Ok(());
         }
-        let message = format!("Source topics are missing: {}", some_of(missing));
+        let message = format!("Source topics {} are missing.", some_of(missing));
         Err(TopologyError::Topics(
             StreamsStatusCode::MissingSourceTopics.with(message),
         ))
@@ -367,7 +367,7 @@ fn some_of(names: BTreeSet<&str>) -> String {
     let shown = shown.join(", ");
     match names.len().saturating_sub(NAMES_SHOWN_MAX) {
         0 => shown,
-        more => format!("{shown} and {more} more"),
+        more => format!("{shown} and {more} additional topics"),
     }
 }
 

@@ -77,6 +77,7 @@ impl MemberUpdate<'_> {
         let has_member_changed = self.needs_rebalance(request, &stored, &member);
         let epoch = self.epoch(has_member_changed, hash, &topology, &configured);
         let target = self.target_assignment(epoch, &member, &topology, &configured);
+        let is_target_current = target.0 >= epoch;
         let reconciled = self.reconcile(&mut member, target, request)?;
         if request.shutdown_application {
             memory
@@ -84,6 +85,9 @@ impl MemberUpdate<'_> {
                 .get_or_insert_with(|| member.id.clone());
         }
         let has_new_tasks = member.assigned != stored.assigned;
+        let sends_tasks = request.member_epoch == 0
+            || has_new_tasks
+            || (is_target_current && has_missed_response(request, &member));
         let endpoint = &member.details.user_endpoint;
         if *endpoint != stored.details.user_endpoint || (has_new_tasks && endpoint.is_some()) {
             memory.endpoint_epoch = memory.endpoint_epoch.wrapping_add(1);
@@ -100,7 +104,7 @@ impl MemberUpdate<'_> {
             task_offset_interval_ms: self.config.task_offset_interval_ms,
             acceptable_recovery_lag: self.config.acceptable_recovery_lag,
             status: self.status,
-            tasks: changed_tasks(request, &member, request.member_epoch == 0 || has_new_tasks),
+            tasks: sends_tasks.then(|| member.assigned.sets()),
             // The in-memory state of a new group is only kept after the first records of the group are written, so the
             // endpoint epoch is still 0.
             endpoint_epoch: if self.is_new_group {
@@ -208,7 +212,7 @@ impl MemberUpdate<'_> {
         if member.accepts_epoch(request.member_epoch, owns_only_assigned) {
             Ok(member.clone())
         } else {
-            Err(fenced(member))
+            Err(wrong_epoch(member, request.member_epoch))
         }
     }
 
@@ -320,7 +324,7 @@ impl MemberUpdate<'_> {
     ) -> (i32, TaskSets) {
         let group = self.group;
         if self.is_delayed {
-            self.delay("The initial assignment is delayed until more members have joined.");
+            self.delay("Assignment delayed due to the configured initial rebalance delay.");
             return (group.assignment_epoch, TaskSets::default());
         }
         if group.assignment_epoch >= epoch {
@@ -333,7 +337,7 @@ impl MemberUpdate<'_> {
             return (group.assignment_epoch, group.inherited_target(member));
         }
         if group.is_assignment_recent(self.now_ms, self.config.assignment_interval_ms) {
-            self.delay("The next assignment is delayed.");
+            self.delay("Assignment delayed due to the configured assignment interval.");
             return (group.assignment_epoch, group.inherited_target(member));
         }
         let standbys = usize::try_from(self.config.num_standby_replicas).unwrap_or_default();
@@ -405,13 +409,13 @@ impl MemberUpdate<'_> {
     }
 }
 
-/// Returns the tasks to include in the response: all tasks of the member if they have changed. If the member reports
-/// other tasks, it has missed a response, and the tasks are sent again. Kafka does not do this: until the next
-/// assignment, such a member does not run some of its tasks, or keeps tasks that it no longer owns.
-fn changed_tasks(request: &StreamsHeartbeat, member: &Member, are_new: bool) -> Option<TaskSets> {
-    let assigned = member.assigned.sets();
-    let has_others = request.owned.as_ref().is_some_and(|owned| *owned != assigned);
-    (are_new || has_others).then_some(assigned)
+/// Returns whether the member reports other tasks than it was assigned. They are then sent again, unless a new target
+/// assignment is pending. In Kafka, such a member runs the wrong tasks until its assignment changes.
+fn has_missed_response(request: &StreamsHeartbeat, member: &Member) -> bool {
+    request
+        .owned
+        .as_ref()
+        .is_some_and(|owned| *owned != member.assigned.sets())
 }
 
 fn shutdown_status(memory: &VolatileState) -> Option<StreamsStatus> {
@@ -500,6 +504,16 @@ pub(super) fn sender<'a>(
         };
         HeartbeatError::new(error, message)
     })
+}
+
+fn wrong_epoch(member: &Member, received: i32) -> HeartbeatError {
+    let known = member.epoch;
+    let relation = if received > known { "greater" } else { "smaller" };
+    let message = format!(
+        "The streams group member has a {relation} member epoch ({received}) than the one known by the group \
+         coordinator ({known}). The member must abandon all its partitions and rejoin."
+    );
+    HeartbeatError::new(ErrorCode::FencedMemberEpoch, message)
 }
 
 fn fenced(member: &Member) -> HeartbeatError {

@@ -39,12 +39,18 @@ impl GroupShard {
         self.write_outcome(id, GroupOutcome { response, ..step })
     }
 
+    fn no_streams_group(&self, request: &StreamsHeartbeat) -> HeartbeatError {
+        self.no_group_for_heartbeat("Streams", &request.group_id, request.member_epoch)
+    }
+
     fn streams_leave(
         &mut self,
         id: &Arc<str>,
         request: &StreamsHeartbeat,
     ) -> Result<RecordsAndResponse, HeartbeatError> {
-        let group = self.streams.groups.get_mut(id).ok_or_else(|| no_group(id))?;
+        let Some(group) = self.streams.groups.get_mut(id) else {
+            return Err(self.no_streams_group(request));
+        };
         let member = sender(group, request)?;
         let step = GroupOutcome::records(match request.member_epoch {
             LEAVE_STATIC_EPOCH => vec![member.after_static_leave().current_assignment_record(id)],
@@ -76,10 +82,14 @@ impl GroupShard {
     ) -> Result<RecordsAndResponse, HeartbeatError> {
         let config = self.managed_config(id);
         let config = &config.streams;
-        let (new_group, records) = self.group_for_streams_join(id, request.member_epoch == 0)?;
+        let (new_group, records) = self.group_for_streams_join(id, request)?;
         let group = match &new_group {
             Some(group) => group,
-            None => self.streams.groups.get(id).ok_or_else(|| no_group(id))?,
+            None => self
+                .streams
+                .groups
+                .get(id)
+                .ok_or_else(|| self.no_streams_group(request))?,
         };
         let begins = group.is_empty() && config.initial_rebalance_delay_ms > 0;
         let is_waiting = self.member_timers.is_running(Wait::FirstAssignment, id, id);
@@ -128,15 +138,15 @@ impl GroupShard {
     fn group_for_streams_join(
         &self,
         id: &Arc<str>,
-        may_create: bool,
+        request: &StreamsHeartbeat,
     ) -> Result<(Option<StreamsGroup>, Vec<Record>), HeartbeatError> {
         if self.streams.contains(id) {
             return Ok((None, Vec::new()));
         }
         let is_taken = self.consumer.contains(id) || self.share.contains(id);
         let classic = self.groups.get(id);
-        if !may_create || is_taken || classic.is_some_and(|group| !group.is_in(State::Empty)) {
-            return Err(no_group(id));
+        if request.member_epoch != 0 || is_taken || classic.is_some_and(|group| !group.is_in(State::Empty)) {
+            return Err(self.no_streams_group(request));
         }
         let key = GroupKey {
             group: id.to_string(),
@@ -186,9 +196,4 @@ impl GroupShard {
         let step = GroupOutcome::records(update.first_assignment(&configured));
         self.write_outcome(id, step)
     }
-}
-
-fn no_group(id: &str) -> HeartbeatError {
-    let message = format!("Streams group {id} not found.");
-    HeartbeatError::new(ErrorCode::GroupIdNotFound, message)
 }

@@ -10,6 +10,7 @@ use kafka_protocol::messages::{
     ConsumerGroupDescribeRequest, ConsumerGroupDescribeResponse, GroupId, TopicName,
 };
 use ottla_base::ErrorCode;
+use ottla_base::key_hash::listing_order;
 use ottla_coordinator::command::{DescribedConsumerGroup, DescribedConsumerMember, DescribedTopic};
 use ottla_coordinator::request::DescribeConsumerGroups;
 
@@ -45,9 +46,14 @@ pub fn handle(ctx: &Ctx, request: ConsumerGroupDescribeRequest) -> MaybeReady<Co
         for (group_ids, result) in by_partition.await {
             match result {
                 Ok(described) => {
-                    let responses = described.into_iter().map(|one| {
-                        let operations = operations::group_operations(&ctx, with_operations, &one.group_id);
-                        without_secrets(&ctx, group(one, version, operations))
+                    let responses = described.into_iter().map(|(id, described)| match described {
+                        Ok(one) => {
+                            let operations = operations::group_operations(&ctx, with_operations, &id);
+                            without_secrets(&ctx, group(one, version, operations))
+                        }
+                        Err(message) => {
+                            failed(id, ErrorCode::GroupIdNotFound).with_error_message(Some(text(message)))
+                        }
                     });
                     groups.extend(responses);
                 }
@@ -62,11 +68,10 @@ fn response(groups: Vec<DescribedGroup>) -> ConsumerGroupDescribeResponse {
     ConsumerGroupDescribeResponse::default().with_groups(groups)
 }
 
-fn group(group: DescribedConsumerGroup, version: i16, operations: i32) -> DescribedGroup {
-    if group.error != ErrorCode::None {
-        let message = format!("Group {} not found.", group.group_id);
-        return failed(group.group_id, group.error).with_error_message(Some(text(message)));
-    }
+fn group(mut group: DescribedConsumerGroup, version: i16, operations: i32) -> DescribedGroup {
+    group
+        .members
+        .sort_by_cached_key(|member| listing_order(&member.member_id));
     let members = group.members.into_iter().map(|one| member(one, version));
     DescribedGroup::default()
         .with_group_id(GroupId(text(group.group_id)))

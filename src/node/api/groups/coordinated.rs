@@ -33,6 +33,8 @@ pub struct Coordinated {
     pub offset_count: usize,
     /// Number of classic groups by state.
     pub classic_groups: HashMap<&'static str, usize>,
+    /// Number of partitions of `__consumer_offsets` by state.
+    pub partitions: HashMap<&'static str, usize>,
 }
 
 /// Returns all groups on this node with their committed offsets, without checking permissions.
@@ -41,10 +43,16 @@ pub async fn coordinated(node: &Node) -> Coordinated {
     let mut shared = Vec::new();
     for partition in node.groups.led_partitions() {
         let list = Arc::new(ListGroups::default());
-        let Ok(groups) = node.groups.submit_to(partition, list).await else {
-            // The group is loading or has moved to another broker.
-            continue;
+        let listed = node.groups.submit_to(partition, list).await;
+        let state = match listed {
+            Ok(_) => "active",
+            Err(ErrorCode::CoordinatorLoadInProgress) => "loading",
+            // The partition has just moved to another broker.
+            Err(_) if !node.groups.led_partitions().contains(&partition) => continue,
+            Err(_) => "failed",
         };
+        *all.partitions.entry(state).or_default() += 1;
+        let Ok(groups) = listed else { continue };
         let members = member_counts(node, partition, &groups).await;
         if let Ok(count) = node.groups.submit_to(partition, CountOffsets).await {
             all.offset_count += count;
@@ -121,19 +129,21 @@ async fn member_counts(node: &Node, partition: i32, groups: &[ListedGroup]) -> H
         counts.extend(described.map(|group| (group.group_id, group.members.len())));
     }
     if let Ok(groups) = consumer.await {
-        let described = groups.into_iter().filter(|group| group.error == ErrorCode::None);
-        counts.extend(described.map(|group| (group.group_id, group.members.len())));
+        let described = groups
+            .into_iter()
+            .filter_map(|(id, group)| Some((id, group.ok()?.members.len())));
+        counts.extend(described);
     }
     if let Ok(groups) = streams.await {
         let described = groups
             .into_iter()
-            .filter_map(|(id, group)| Some((id, group?.members.len())));
+            .filter_map(|(id, group)| Some((id, group.ok()?.members.len())));
         counts.extend(described);
     }
     if let Ok(groups) = share.await {
         let described = groups
             .into_iter()
-            .filter_map(|(id, group)| Some((id, group?.members.len())));
+            .filter_map(|(id, group)| Some((id, group.ok()?.members.len())));
         counts.extend(described);
     }
     counts

@@ -7,6 +7,7 @@ use futures::future::join_all;
 use kafka_protocol::messages::list_groups_response::ListedGroup;
 use kafka_protocol::messages::{GroupId, ListGroupsRequest, ListGroupsResponse};
 use ottla_base::ErrorCode;
+use ottla_base::key_hash::listing_order;
 use ottla_coordinator::command::{self, ListGroups};
 
 use crate::authorizer::{Operation, Resource};
@@ -41,7 +42,8 @@ fn listed(
         let mut listed = Vec::new();
         for result in by_partition.await {
             match result {
-                Ok(groups) => {
+                Ok(mut groups) => {
+                    groups.sort_by_cached_key(|group| listing_order(&group.group_id));
                     let is_seen = |group: &command::ListedGroup| {
                         sees_all || ctx.allows(Operation::Describe, Resource::Group, &group.group_id)
                     };

@@ -1,6 +1,7 @@
 //! StreamsGroupDescribe, versions 0-1: state, epochs, topology and members of Kafka Streams groups.
 
 use ottla_base::ErrorCode;
+use ottla_base::key_hash::listing_order;
 use ottla_coordinator::command::{DescribedStreamsGroup, DescribedStreamsMember, DescribedTopology};
 use ottla_coordinator::records::{self, InternalTopic};
 use ottla_coordinator::request::DescribeStreamsGroups;
@@ -53,8 +54,8 @@ pub fn handle(ctx: &Ctx, request: StreamsGroupDescribeRequest) -> MaybeReady<Str
             match result {
                 Ok(described) => {
                     let responses = described.into_iter().map(|(id, described)| match described {
-                        None => not_found(id),
-                        Some(one) => {
+                        Err(message) => not_found(id, message),
+                        Ok(one) => {
                             let operations = operations::group_operations(&ctx, with_operations, &id);
                             without_secrets(&ctx, group(one, operations, description_status))
                         }
@@ -83,9 +84,9 @@ fn failed(group_id: String, error: ErrorCode) -> DescribedGroup {
     }
 }
 
-fn not_found(group_id: String) -> DescribedGroup {
+fn not_found(group_id: String, message: String) -> DescribedGroup {
     DescribedGroup {
-        error_message: Some(shortened(format!("Group {group_id} not found."))),
+        error_message: Some(shortened(message)),
         ..failed(group_id, ErrorCode::GroupIdNotFound)
     }
 }
@@ -113,7 +114,14 @@ fn without_secrets(ctx: &Ctx, group: DescribedGroup) -> DescribedGroup {
     }
 }
 
-fn group(group: DescribedStreamsGroup, authorized_operations: i32, description_status: i8) -> DescribedGroup {
+fn group(
+    mut group: DescribedStreamsGroup,
+    authorized_operations: i32,
+    description_status: i8,
+) -> DescribedGroup {
+    group
+        .members
+        .sort_by_cached_key(|member| listing_order(&member.member_id));
     DescribedGroup {
         error_code: ErrorCode::None.code(),
         error_message: None,
@@ -207,7 +215,7 @@ mod tests {
 
     #[test]
     fn the_error_for_the_longest_group_id_can_be_encoded() {
-        let group = not_found("g".repeat(32_767));
+        let group = not_found("g".repeat(32_767), "g".repeat(32_767));
         assert!(ottla_wire::encode(89, 1, response(vec![group])).is_ok());
     }
 }

@@ -73,7 +73,7 @@ fn admit(ctx: &Ctx, request: &StreamsGroupHeartbeatRequest) -> Result<(), (Error
         admit_topics(ctx, topology)?;
     }
     if has_regex(request.topology.as_ref()) {
-        let message = "Regular expressions for source topics are not supported, as in Apache Kafka 4.4.";
+        let message = "Regular expressions for source topics are not supported yet.";
         return Err((ErrorCode::InvalidRequest, Some(message.to_owned())));
     }
     let roles = [
@@ -84,7 +84,7 @@ fn admit(ctx: &Ctx, request: &StreamsGroupHeartbeatRequest) -> Result<(), (Error
     match roles.iter().filter(|tasks| tasks.is_some()).count() {
         0 | 3 => Ok(()),
         _ => {
-            let message = "A member must report all of its tasks or none.".to_owned();
+            let message = "If one task-type is non-null, all must be non-null.".to_owned();
             Err((ErrorCode::InvalidRequest, Some(message)))
         }
     }
@@ -235,7 +235,7 @@ async fn create_missing(ctx: &Ctx, topics: Vec<InternalTopic>) -> Option<String>
     let results = match tokio::time::timeout(CREATION_WAIT_MAX, created).await {
         // A timeout is not reported as an error, because the topics may still be created.
         Err(_) => return None,
-        Ok(Err(error)) => return Some(format!("Failed to create them: {error}.")),
+        Ok(Err(error)) => return Some(format!("Creation failed: {error}.")),
         Ok(Ok(results)) => results,
     };
     let problems: Vec<String> = results
@@ -247,7 +247,7 @@ async fn create_missing(ctx: &Ctx, topics: Vec<InternalTopic>) -> Option<String>
             _ => None,
         })
         .collect();
-    (!problems.is_empty()).then(|| format!("Failed to create them: {}.", problems.join(", ")))
+    (!problems.is_empty()).then(|| format!("Creation failed: {}.", problems.join(", ")))
 }
 
 fn topic_to_create(topic: InternalTopic) -> CreateTopic {
@@ -267,7 +267,7 @@ fn topic_to_create(topic: InternalTopic) -> CreateTopic {
 fn explain(status: &mut [StreamsStatus], problem: &str) {
     let mut missing = status.iter_mut();
     if let Some(status) = missing.find(|status| status.code == StreamsStatusCode::MissingInternalTopics) {
-        status.detail = format!("{}. {problem}", status.detail);
+        status.detail = format!("{}; {problem}", status.detail);
     }
 }
 

@@ -21,7 +21,7 @@ pub fn handle(ctx: &Ctx, request: Request) -> MaybeReady<Response> {
     } else {
         (
             ErrorCode::UnsupportedVersion,
-            "This broker does not store topology descriptions.",
+            "The broker has no streams group topology description plugin configured.",
         )
     };
     MaybeReady::Now(Response {

@@ -5,6 +5,7 @@ use kafka_protocol::messages::share_group_describe_response::{
 };
 use kafka_protocol::messages::{GroupId, ShareGroupDescribeRequest, ShareGroupDescribeResponse, TopicName};
 use ottla_base::ErrorCode;
+use ottla_base::key_hash::listing_order;
 use ottla_coordinator::command::{DescribedShareGroup, DescribedShareMember, DescribedTopic};
 use ottla_coordinator::request::DescribeShareGroups;
 
@@ -38,15 +39,14 @@ pub fn handle(ctx: &Ctx, request: ShareGroupDescribeRequest) -> MaybeReady<Share
             match result {
                 Ok(described) => {
                     let described = described.into_iter().map(|(id, one)| match one {
-                        Some(one) if hide_unauthorized(&ctx, &one) => {
+                        Ok(one) if hide_unauthorized(&ctx, &one) => {
                             let operations = operations::group_operations(&ctx, with_operations, &one.group_id);
                             group(one).with_authorized_operations(operations)
                         }
-                        Some(_) => failed(id, ErrorCode::TopicAuthorizationFailed).with_error_message(Some(
+                        Ok(_) => failed(id, ErrorCode::TopicAuthorizationFailed).with_error_message(Some(
                             text("The group subscribes to topics that the client is not authorized to describe."),
                         )),
-                        None => {
-                            let message = format!("Group {id} not found.");
+                        Err(message) => {
                             failed(id, ErrorCode::GroupIdNotFound).with_error_message(Some(text(message)))
                         }
                     });
@@ -69,7 +69,10 @@ fn hide_unauthorized(ctx: &Ctx, group: &DescribedShareGroup) -> bool {
     topics.all(|topic| ctx.authorize(Operation::Describe, Resource::Topic, &topic.name))
 }
 
-fn group(group: DescribedShareGroup) -> DescribedGroup {
+fn group(mut group: DescribedShareGroup) -> DescribedGroup {
+    group
+        .members
+        .sort_by_cached_key(|member| listing_order(&member.member_id));
     DescribedGroup::default()
         .with_group_id(GroupId(text(group.group_id)))
         .with_group_state(text(group.state))

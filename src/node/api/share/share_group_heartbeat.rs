@@ -24,8 +24,8 @@ pub fn handle(ctx: &Ctx, request: ShareGroupHeartbeatRequest) -> MaybeReady<Shar
         return MaybeReady::Now(failed(error, None));
     }
     let heartbeat = command(ctx, &request);
-    if let Err(error) = heartbeat.validate() {
-        return MaybeReady::Now(failed(ErrorCode::InvalidRequest, Some(error.to_string())));
+    if let Err(rejected) = heartbeat.validate() {
+        return MaybeReady::Now(failed(rejected.error, Some(rejected.message)));
     }
     let (group_id, member_id) = (heartbeat.group_id.clone(), heartbeat.member_id.clone());
     let result = ctx.node.groups.submit(&group_id, heartbeat);

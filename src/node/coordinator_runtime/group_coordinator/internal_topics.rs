@@ -2,6 +2,7 @@
 //! it is first needed.
 
 use ottla_base::ErrorCode;
+use ottla_base::key_hash::java_hash_code;
 use ottla_config::{Key, Settings, keys};
 use ottla_kraft::ControllerLink;
 use ottla_metadata::controller::{CreateTopic, unlimited};
@@ -135,11 +136,9 @@ impl InternalTopic {
 
 /// Returns the partition of a key: the absolute value of its Java hash code, modulo the number of partitions.
 pub fn partition_for(key: &str, partitions: i32) -> i32 {
-    let hash = key.encode_utf16().fold(0i32, |hash, unit| {
-        hash.wrapping_mul(31).wrapping_add(i32::from(unit))
-    });
     // The minimum int has no absolute value; Kafka uses 0 for it.
-    hash.checked_abs()
+    java_hash_code(key)
+        .checked_abs()
         .unwrap_or(0)
         .checked_rem(partitions)
         .unwrap_or(0)

@@ -32,7 +32,7 @@ impl GroupShard {
         }
         let (step, joined) = match self.join_with_consumers(&id, &request, now) {
             Ok(joined) => joined,
-            Err(error) => (GroupOutcome::default(), Joined::error(&request.member_id, error)),
+            Err(error) => (GroupOutcome::default(), Joined::error("", error)),
         };
         let response = Some((token, Response::Joined(joined)));
         self.write_outcome(id, GroupOutcome { response, ..step })

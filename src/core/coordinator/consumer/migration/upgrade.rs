@@ -7,7 +7,7 @@ use ottla_base::schema::SchemaError;
 
 use super::MigrationPolicy;
 use crate::classic::{ClassicGroup, ClassicMember};
-use crate::command::Response;
+use crate::command::{HeartbeatError, Response};
 use crate::consumer::group::ConsumerGroup;
 use crate::consumer::member::{ConsumerMemberDetails, Member};
 use crate::consumer_protocol::{self, Assignment, Subscription};
@@ -30,19 +30,23 @@ pub(in crate::consumer) fn upgrade(
     policy: MigrationPolicy,
     max_size: usize,
     topics: &Topics,
-) -> Result<ConsumerGroup, ErrorCode> {
+) -> Result<ConsumerGroup, HeartbeatError> {
     let refuse = |reason: &str| {
         tracing::info!(group = %classic.id, reason, "cannot upgrade classic group to the consumer protocol");
-        ErrorCode::GroupIdNotFound
+        let message = format!(
+            "Cannot upgrade classic group {} to consumer group because {reason}.",
+            classic.id
+        );
+        HeartbeatError::new(ErrorCode::GroupIdNotFound, message)
     };
     if !policy.allows_upgrade() {
-        return Err(refuse("group.consumer.migration.policy does not allow it"));
+        return Err(refuse("online upgrade is disabled"));
     }
     if !classic.uses_consumer_protocol() {
-        return Err(refuse("the members are not consumers"));
+        return Err(refuse("the group does not use the consumer embedded protocol"));
     }
     if classic.members().len() > max_size {
-        return Err(refuse("the group is larger than group.consumer.max.size"));
+        return Err(refuse("the group size exceeds the consumer group maximum size"));
     }
     // A group without a completed generation has not selected a protocol yet.
     let protocol = classic.protocol.clone().or_else(|| classic.select_protocol());
@@ -79,9 +83,12 @@ pub(in crate::consumer) fn upgrade(
 
 #[derive(Debug, thiserror::Error)]
 enum NotConvertible {
-    #[error("invalid member metadata: {0}")]
+    #[error("the embedded consumer protocol is malformed")]
     Malformed(#[from] SchemaError),
-    #[error("the assignor stores user data in assignments, which would be lost")]
+    #[error(
+        "an unsupported custom assignor is in use. Please refer to the documentation or switch to a default \
+         assignor before re-attempting the upgrade"
+    )]
     CustomAssignor,
     #[error("a partition is assigned to two members")]
     AssignedTwice,

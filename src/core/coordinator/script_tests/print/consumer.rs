@@ -18,7 +18,11 @@ pub fn response(response: &ConsumerHeartbeatResponse) -> String {
     format!("epoch {}{assignment}", response.member_epoch)
 }
 
-pub fn described(group: &DescribedConsumerGroup) -> String {
+pub fn described((id, group): &(String, Result<DescribedConsumerGroup, String>)) -> String {
+    let group = match group {
+        Ok(group) => group,
+        Err(message) => return format!("{id}: {message}"),
+    };
     let topics = |topics: &[DescribedTopic]| {
         join(topics, |topic| {
             format!("{}:{}", topic.name, numbers(&topic.partitions))
@@ -37,9 +41,8 @@ pub fn described(group: &DescribedConsumerGroup) -> String {
         )
     };
     format!(
-        "{} {} {} epoch {}/{} {} [{}]",
+        "{} {} epoch {}/{} {} [{}]",
         group.group_id,
-        group.error,
         group.state,
         group.epoch,
         group.assignment_epoch,

@@ -40,9 +40,10 @@ pub fn states(response: &ShareStatesResponse) -> String {
     }
 }
 
-pub fn described((id, group): &(String, Option<DescribedShareGroup>)) -> String {
-    let Some(group) = group else {
-        return format!("{id}: no share group");
+pub fn described((id, group): &(String, Result<DescribedShareGroup, String>)) -> String {
+    let group = match group {
+        Ok(group) => group,
+        Err(message) => return format!("{id}: {message}"),
     };
     let topic = |topic: &DescribedTopic| format!("{}:{}", topic.name, numbers(&topic.partitions));
     let member = |member: &DescribedShareMember| {

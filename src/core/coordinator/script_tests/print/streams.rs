@@ -55,9 +55,10 @@ fn by_topic(topics: &BTreeMap<String, Vec<i32>>) -> String {
     topics.collect::<Vec<_>>().join("+")
 }
 
-pub fn described((id, group): &(String, Option<DescribedStreamsGroup>)) -> String {
-    let Some(group) = group else {
-        return format!("{id}: no streams group");
+pub fn described((id, group): &(String, Result<DescribedStreamsGroup, String>)) -> String {
+    let group = match group {
+        Ok(group) => group,
+        Err(message) => return format!("{id}: {message}"),
     };
     let topic = |topic: &InternalTopic| format!("{}:{}", topic.name, topic.partitions);
     let subtopology = |one: &Subtopology| {

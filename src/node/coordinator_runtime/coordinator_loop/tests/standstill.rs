@@ -166,7 +166,10 @@ async fn members(shard: &Shard) -> BTreeSet<String> {
     let Response::DescribedConsumerGroups(groups) = shard.submit(command).await else {
         panic!("not described")
     };
-    groups[0]
+    let (_, group) = &groups[0];
+    group
+        .as_ref()
+        .unwrap()
         .members
         .iter()
         .map(|member| member.member_id.clone())
