@@ -148,7 +148,7 @@ def test_incomplete_requests(ctx):
 
 
 @pytest.mark.timeout(900)
-# On a saturated machine, the client with its low priority can miss the deadline of 10 s for the first request.
+# On a saturated machine, the client with its low priority can miss the deadline of 10 s in a TLS handshake.
 @pytest.mark.alone
 def test_idle_connections(ctx):
     """Idle connections take little memory."""

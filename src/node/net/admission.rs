@@ -381,9 +381,15 @@ impl ConnectionCount {
         if !admission.protects(listener) {
             open.new.record(windows, -1.0, now_ms);
         }
-        Some(AdmissionError::TooOften(within_a_window(windows, wait_ms)))
+        Some(AdmissionError::TooOften(
+            within_a_window(windows, wait_ms).max(REJECTION_DELAY_MIN),
+        ))
     }
 }
+
+/// Minimum time before a connection above the rate of its address is closed. Kafka's acceptor closes such connections
+/// after its poll of this duration, which slows down a client that reconnects at once.
+const REJECTION_DELAY_MIN: Duration = Duration::from_millis(500);
 
 /// Limits a delay to one sample window.
 fn within_a_window(windows: Windows, wait_ms: i64) -> Duration {

@@ -145,6 +145,8 @@ async fn connection_rates_are_limited_per_listener_and_address() {
     for _ in 0..5 {
         assert!(now(&count, "A", TWO).unwrap().is_ok());
     }
+    let rejected = (0..10_000).find_map(|_| now(&count, "A", TWO).unwrap().err());
+    assert!(matches!(rejected, Some(AdmissionError::TooOften(wait)) if wait >= Duration::from_millis(500)));
     let before = count.ip_rates.load_full();
     count.set_ip_rates(Arc::default());
     count.refine_ip_rates(&before, before.clone());

@@ -42,8 +42,8 @@ pub enum Closed {
     MidFrame,
     #[error("broker is shutting down")]
     Shutdown,
-    #[error("no complete request or authentication within {0:?}")]
-    NoFirstFrame(Duration),
+    #[error("no authentication within {0:?}")]
+    NoLogin(Duration),
     #[error("incomplete request after {0:?}")]
     SlowFrame(Duration),
     #[error("client read no responses for {0:?}")]
@@ -71,7 +71,7 @@ impl Closed {
             Self::ByPeer | Self::Shutdown | Self::Idle(_) | Self::Evicted | Self::Io(_) | Self::MidFrame => {
                 false
             }
-            Self::NoFirstFrame(_)
+            Self::NoLogin(_)
             | Self::SlowFrame(_)
             | Self::SlowReader(_)
             | Self::UnreadResponses
@@ -108,7 +108,7 @@ pub async fn serve<T: Transport>(
         service,
         limits,
         opened: now,
-        is_new: true,
+        needs_login: login_bytes_max.is_some(),
         last_frame: now,
         frame_started: None,
         write_stalled: None,
@@ -144,8 +144,8 @@ struct Connection<T> {
     /// The request in flight must not overlap with others.
     is_exclusive: bool,
     opened: Instant,
-    /// The client has not sent a complete frame yet, or has not authenticated where that is required.
-    is_new: bool,
+    /// The listener requires authentication, and the client has not completed it.
+    needs_login: bool,
     last_frame: Instant,
     /// When the first byte of the current partial frame arrived.
     frame_started: Option<Instant>,
@@ -192,7 +192,7 @@ impl<T: Transport> Connection<T> {
                 Event::Loaded(loaded) => self.write_loaded(loaded?)?,
                 Event::Response(response) => {
                     self.queue_response(response)?;
-                    if self.is_new {
+                    if self.needs_login {
                         self.record_login();
                     }
                     self.write()?;
@@ -310,7 +310,7 @@ impl<T: Transport> Connection<T> {
             }
         }
         if started > 0 {
-            if self.is_new {
+            if self.needs_login {
                 self.record_login();
             }
             self.last_frame = Instant::now();
@@ -323,7 +323,7 @@ impl<T: Transport> Connection<T> {
     /// Lifts the limits for unauthenticated clients once the client has authenticated.
     fn record_login(&mut self) {
         if self.service.login_bytes_max(&self.info).is_none() {
-            self.is_new = false;
+            self.needs_login = false;
             self.inbound.set_request_bytes_max(self.limits.request_bytes_max);
         }
     }
@@ -335,7 +335,7 @@ impl<T: Transport> Connection<T> {
         }
         let frame = match self.inbound.next_frame() {
             // The previous frame may have completed the authentication, which raises the size limit.
-            Err(FrameError::TooLarge { .. }) if self.is_new => {
+            Err(FrameError::TooLarge { .. }) if self.needs_login => {
                 self.record_login();
                 self.inbound.next_frame()?
             }
@@ -423,8 +423,8 @@ impl<T: Transport> Connection<T> {
 
     /// Returns the next time at which a timeout may expire.
     fn deadline(&self) -> Instant {
-        let mut deadline = if self.is_new {
-            self.opened + self.limits.first_frame_max
+        let mut deadline = if self.needs_login {
+            self.opened + self.limits.login_max
         } else {
             self.last_frame + self.limits.idle_max
         };
@@ -442,8 +442,8 @@ impl<T: Transport> Connection<T> {
         if self.muted_until.is_some_and(|until| now >= until) {
             self.muted_until = None;
         }
-        if self.is_new && over(self.opened, self.limits.first_frame_max) {
-            return Err(Closed::NoFirstFrame(self.limits.first_frame_max));
+        if self.needs_login && over(self.opened, self.limits.login_max) {
+            return Err(Closed::NoLogin(self.limits.login_max));
         }
         if self
             .frame_started
@@ -457,7 +457,7 @@ impl<T: Transport> Connection<T> {
         {
             return Err(Closed::SlowReader(self.limits.write_stall_max));
         }
-        if !self.is_new && over(self.last_frame, self.limits.idle_max) {
+        if !self.needs_login && over(self.last_frame, self.limits.idle_max) {
             if self.in_flight.is_empty() && self.is_written() {
                 return Err(Closed::Idle(self.limits.idle_max));
             }

@@ -17,8 +17,8 @@ pub struct NetLimits {
     pub all_unsent_bytes_max: usize,
     /// `connections.max.idle.ms`
     pub idle_max: Duration,
-    /// Deadline for the first complete frame, and for authentication where it is required.
-    pub first_frame_max: Duration,
+    /// Deadline for the SASL authentication, and for each step of a TLS handshake.
+    pub login_max: Duration,
     /// Deadline for the rest of a partial frame.
     pub started_frame_max: Duration,
     /// Close connections that accept no response bytes for this long.
@@ -51,7 +51,7 @@ impl Default for NetLimits {
             all_unsent_bytes_max: usize::MAX,
             admission: Admission::default(),
             idle_max: Duration::from_secs(600),
-            first_frame_max: Duration::from_secs(10),
+            login_max: Duration::from_secs(10),
             started_frame_max: Duration::from_secs(30),
             write_stall_max: Duration::from_secs(30),
             in_flight_max: 256,

@@ -134,7 +134,7 @@ impl Server {
                     identity,
                     signers: signers.clone(),
                     buffers: self.buffers.clone(),
-                    step_max: self.limits.first_frame_max,
+                    step_max: self.limits.login_max,
                 })
             });
             if listener.protocol.has_tls() && listener_tls.is_none() {

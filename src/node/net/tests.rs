@@ -286,7 +286,7 @@ async fn invalid_sizes_close_the_connection() {
 #[tokio::test]
 async fn until_the_login_frames_are_short_and_time_is_too() {
     let node = node(NetLimits {
-        first_frame_max: SHORT * 4,
+        login_max: SHORT * 4,
         ..NetLimits::default()
     })
     .await;
@@ -314,7 +314,7 @@ async fn until_the_login_frames_are_short_and_time_is_too() {
 #[tokio::test]
 async fn idle_clients_stay_connected_after_an_asynchronous_login() {
     let node = node(NetLimits {
-        first_frame_max: SHORT * 4,
+        login_max: SHORT * 4,
         ..NetLimits::default()
     })
     .await;
@@ -328,14 +328,14 @@ async fn idle_clients_stay_connected_after_an_asynchronous_login() {
 }
 
 #[tokio::test]
-async fn connections_without_a_complete_request_are_closed() {
+async fn connections_with_an_incomplete_request_are_closed() {
     let node = node(NetLimits {
-        first_frame_max: SHORT,
+        login_max: SHORT,
         started_frame_max: SHORT,
         ..NetLimits::default()
     })
     .await;
-    assert!(is_closed(&mut node.connect().await).await, "nothing was sent");
+    let mut silent = node.connect().await;
 
     let mut stream = node.connect().await;
     send(&mut stream, &[b"whole"]).await;
@@ -354,6 +354,8 @@ async fn connections_without_a_complete_request_are_closed() {
         }
     };
     timeout(LONG, drip).await.expect("the connection ends");
+    send(&mut silent, &[b"late"]).await;
+    assert_eq!(receive(&mut silent).await, b"late");
 }
 
 #[tokio::test]

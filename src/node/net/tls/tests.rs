@@ -89,7 +89,7 @@ impl Node {
         };
         let (server, address) = runtime.block_on(async {
             let mut server = Server::new(NetLimits {
-                first_frame_max: STEP_MAX,
+                login_max: STEP_MAX,
                 ..NetLimits::default()
             });
             let address = server.bind(Arc::new(listener)).await.unwrap()[0];
