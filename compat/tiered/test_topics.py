@@ -260,6 +260,8 @@ def test_copy_lag(ctx):
     time.sleep(0.01)
     cluster.write("t", "c" * 1000)
     eventually(lambda: offset(cluster, "t", LATEST_TIERED) == 1, "both segments are copied")
+    delete_records(cluster, "t", 2)
+    assert offset(cluster, "t", LATEST_TIERED) == 1, "the last copied offset after its deletion"
 
 
 @pytest.mark.ci

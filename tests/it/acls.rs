@@ -11,13 +11,9 @@ use kafka_protocol::messages::{
     MetadataRequest, TopicName,
 };
 use kafka_protocol::protocol::StrBytes;
-use ottla_base::ids::uuid_from_string;
 use ottla_broker::Environment;
-use ottla_storage::disk::DiskOp;
 
 use crate::client::Client;
-use crate::cluster::until;
-use crate::frozen_dir::{self, Thaw};
 use crate::node::Node;
 
 const TOPIC_AUTHORIZATION_FAILED: i16 = 29;
@@ -220,47 +216,4 @@ fn topics(client: &mut Client, names: Option<&[&str]>) -> Vec<(String, i16)> {
         .collect();
     topics.sort();
     topics
-}
-
-/// The frozen disk delays the publication of the hidden topic until the request waits for the creation of another one.
-#[test]
-fn a_topic_that_appears_during_a_metadata_request_is_authorized() {
-    let folder = tempfile::tempdir().unwrap();
-    let (node, freezer) = frozen_dir::start(
-        folder.path(),
-        &[AUTHORIZER, ("allow.everyone.if.no.acl.found", "true")],
-    );
-    let _thaw = Thaw(freezer.clone());
-    let (mut admin, mut client, dir) = (node.client(), node.client(), &node.log_dirs()[0]);
-    assert_eq!(
-        create(&mut admin, vec![acl(TOPIC, "hidden", LITERAL, DESCRIBE, DENY)]),
-        [0]
-    );
-    freezer.freeze(&dir.join("hidden-0"), &[DiskOp::Rename]);
-    let hidden = CreatableTopic::default()
-        .with_name(TopicName(text("hidden")))
-        .with_num_partitions(1)
-        .with_replication_factor(1);
-    admin.send(7, &CreateTopicsRequest::default().with_topics(vec![hidden]));
-    until("the creation hangs", || freezer.hanging() > 0);
-    let read = |file: &str| String::from_utf8_lossy(&std::fs::read(dir.join(file)).unwrap()).into_owned();
-    let id = read("hidden-0/partition.metadata.tmp")
-        .rsplit(' ')
-        .next()
-        .and_then(uuid_from_string);
-
-    let topics = vec![
-        MetadataRequestTopic::default()
-            .with_name(None)
-            .with_topic_id(id.unwrap()),
-        MetadataRequestTopic::default().with_name(Some(TopicName(text("automatic")))),
-    ];
-    let sent = client.send(12, &MetadataRequest::default().with_topics(Some(topics)));
-    until("the request waits", || {
-        read("__cluster_metadata-0/00000000000000000000.log").contains("automatic")
-    });
-    freezer.thaw();
-    let topics = client.receive::<MetadataRequest>(12, sent).topics;
-    assert_eq!((&topics[0].name, topics[0].partitions.len()), (&None, 0));
-    assert_eq!(topics[1].partitions.len(), 1);
 }

@@ -23,6 +23,7 @@ use crate::acls::{self, AUTHORIZER, CLUSTER, DENY, LITERAL, acl};
 use crate::client::{Client, TIMEOUT};
 use crate::cluster::{controller_with, free_address, join_with, until};
 use crate::node::Node;
+use crate::records::{batch, create_topic, produce_request};
 
 const TOPIC: i8 = 2;
 const BROKER: i8 = 4;
@@ -383,8 +384,7 @@ fn limits_on_connections_change_while_the_node_runs() {
     );
 }
 
-/// KIP-1066: a change of `cordoned.log.dirs` applies to the broker at once and reaches the controller with the next
-/// heartbeat.
+/// KIP-1066: a change of `cordoned.log.dirs` applies to the broker at once, and causes an additional heartbeat.
 #[test]
 fn cordoned_log_dirs_get_no_new_partitions() {
     let folder = tempfile::tempdir().unwrap();
@@ -392,7 +392,8 @@ fn cordoned_log_dirs_get_no_new_partitions() {
     let names = dirs.each_ref().map(|dir| dir.display().to_string());
     let node = Node::start_with(&[
         ("log.dirs", &names.join(",")),
-        ("broker.heartbeat.interval.ms", "100"),
+        ("broker.heartbeat.interval.ms", "600000"),
+        ("broker.session.timeout.ms", "1800000"),
     ]);
     let mut client = node.client();
     let cordon = |client: &mut Client, op, dirs: &str| {
@@ -417,6 +418,33 @@ fn cordoned_log_dirs_get_no_new_partitions() {
     until(INVALID_REPLICATION_FACTOR);
     cordon(&mut node.client(), DELETE, "");
     until(0);
+}
+
+#[test]
+fn cordons_require_metadata_version_4_3() {
+    let node = Node::start_formatted(&[], &[("metadata.version", 29)]);
+    let (code, message) = alter(
+        &mut node.client(),
+        BROKER,
+        "1",
+        &[("cordoned.log.dirs", SET, "*")],
+        false,
+    );
+    assert_eq!(code, INVALID_CONFIG, "{message}");
+}
+
+#[test]
+fn internal_segment_bytes_overrides_the_segment_size() {
+    let folder = tempfile::tempdir().unwrap();
+    let node = Node::start_with(&[("log.dirs", &folder.path().display().to_string())]);
+    let client = &mut node.client();
+    let topic = create_topic(client, "t");
+    let change = ("internal.segment.bytes", SET, "100");
+    assert_eq!(alter(client, TOPIC, "t", &[change], false).0, 0);
+    for value in ["a", "b"] {
+        client.call(12, &produce_request(&topic, 12, -1, batch(&[value])));
+    }
+    assert!(folder.path().join("t-0/00000000000000000001.log").exists());
 }
 
 const RATE: &str = "ottla.balancer.rate";

@@ -11,10 +11,13 @@ use kafka_protocol::messages::{
 use kafka_protocol::protocol::StrBytes;
 use ottla_base::Uuid;
 use ottla_monitoring::metrics::families::ALL;
+use ottla_storage::batch::{BatchHeader, HEADER_BYTES};
 
 use crate::acls::AUTHORIZER;
 use crate::client::Client;
-use crate::cluster::{controller_with, create_with, free_address, join_with, until, wait_until_led, write};
+use crate::cluster::{
+    NO_RETENTION, controller_with, create_with, free_address, join_with, until, wait_until_led, write,
+};
 use crate::console::{HERE, commit, get_as, metrics, metrics_at};
 use crate::node::Node;
 use crate::records::{batch, create_topic, fetch_request, produce_request};
@@ -105,6 +108,10 @@ fn errors_are_counted_by_request_and_code() {
         samples.get(&name).copied()
     };
     assert_eq!(count("Produce", "INVALID_REQUIRED_ACKS"), Some(2.0));
+    assert_eq!(
+        samples[r#"kafka_server_group_coordinator_metrics_num_partitions{state="active"}"#],
+        1.0
+    );
     assert_eq!(count("Produce", "NONE"), None);
     assert_eq!(count("Fetch", "OFFSET_OUT_OF_RANGE"), Some(1.0));
     assert_eq!(count("Heartbeat", "UNKNOWN_MEMBER_ID"), Some(1.0));
@@ -115,7 +122,7 @@ fn errors_are_counted_by_request_and_code() {
 
 #[test]
 fn throttled_requests_are_counted() {
-    let node = Node::start_with(&[HERE]);
+    let node = Node::start_with(&[HERE, ("quota.window.num", "61")]);
     let mut client = node.client();
     let topic = create_topic(&mut client, "t");
     assert_eq!(
@@ -130,6 +137,10 @@ fn throttled_requests_are_counted() {
     );
     let seconds = samples[r#"ottla_throttle_time_seconds_total{request="Produce"}"#];
     assert_eq!(seconds, f64::from(throttle_ms) / 1000.0);
+    let of_quota =
+        |name| samples[&format!(r#"kafka_server_produce_{name}{{user="ANONYMOUS",client_id=""}}"#)];
+    assert!(of_quota("byte_rate") > 0.0);
+    assert_eq!(of_quota("throttle_time").round(), f64::from(throttle_ms));
 }
 
 #[test]
@@ -143,6 +154,101 @@ fn failed_logins_are_counted_by_listener() {
     assert_ne!(client.call(2, &wrong).error_code, 0);
     assert_eq!(failed_authentications(&address, "SAFE"), 2.0);
     assert_eq!(failed_authentications(&address, "PLAINTEXT"), 0.0);
+}
+
+#[test]
+fn reauthentications_and_expired_sessions_are_counted() {
+    let address = free_address();
+    let node = sasl::start(&[
+        ("ottla.metrics.listeners", &address),
+        ("connections.max.reauth.ms", "1"),
+    ]);
+    let log_in = |client: &mut Client, password: &str| {
+        assert_eq!(sasl::handshake(client, 1, "PLAIN"), 0);
+        sasl::authenticate(client, 2, format!("\0alice\0{password}"));
+    };
+    let mut clients = ["secret", "secret", "wrong"].map(|second_password| {
+        let mut client = sasl::connect(&node);
+        log_in(&mut client, "secret");
+        log_in(&mut client, second_password);
+        client
+    });
+    std::thread::sleep(std::time::Duration::from_millis(2));
+    clients[0].send(12, &MetadataRequest::default());
+    assert!(clients[0].is_closed());
+    let samples = metrics_at(address.parse().unwrap());
+    for (name, count) in [
+        ("successful_authentication_total", 3.0),
+        ("failed_authentication_total", 0.0),
+        ("successful_reauthentication_total", 2.0),
+        ("failed_reauthentication_total", 1.0),
+        ("expired_connections_killed_count", 1.0),
+    ] {
+        let name = format!(r#"kafka_server_socket_server_metrics_{name}{{listener="SAFE"}}"#);
+        assert_eq!(samples[&name], count, "{name}");
+    }
+}
+
+#[test]
+fn invalid_records_are_counted_by_reason() {
+    let node = Node::start_with(&[HERE, ("log.cleanup.policy", "compact")]);
+    let mut client = node.client();
+    let topic = create_topic(&mut client, "t");
+    let without_keys = batch(&["a", "b"]);
+    let mut corrupt = without_keys.to_vec();
+    *corrupt.last_mut().unwrap() ^= 1;
+    let wrong_offsets = changed_batch(|header| header.last_offset_delta = 7);
+    for records in [without_keys, corrupt.into(), wrong_offsets] {
+        client.call(12, &produce_request(&topic, 12, 1, records));
+    }
+    let samples = metrics(&node);
+    let counts = [
+        "nokeycompactedtopic",
+        "invalidmessagecrc",
+        "invalidoffsetorsequence",
+    ]
+    .map(|reason| samples[&format!("kafka_server_brokertopicmetrics_{reason}records_total")]);
+    assert_eq!(counts, [2.0, 1.0, 1.0]);
+}
+
+#[test]
+fn producer_ids_and_late_transactions_are_counted() {
+    let node = Node::start_with(&[
+        HERE,
+        NO_RETENTION,
+        ("transaction.partition.verification.enable", "false"),
+    ]);
+    let mut client = node.client();
+    for (name, timestamp_ms) in [("late", 1), ("without-timestamp", -1)] {
+        const TRANSACTIONAL: i16 = 0x10;
+        let records = changed_batch(|header| {
+            (header.producer_id, header.producer_epoch, header.base_sequence) = (7, 0, 0);
+            header.base_timestamp = timestamp_ms;
+            header.attributes |= TRANSACTIONAL;
+        });
+        let request = produce_request(&create_topic(&mut client, name), 11, 1, records);
+        let response = client.call(
+            11,
+            &request.with_transactional_id(Some(StrBytes::from("id").into())),
+        );
+        assert_eq!(response.responses[0].partition_responses[0].error_code, 0);
+    }
+    let samples = metrics(&node);
+    assert_eq!(samples["kafka_server_replicamanager_produceridcount"], 2.0);
+    assert_eq!(
+        samples["kafka_server_replicamanager_partitionswithlatetransactionscount"],
+        1.0
+    );
+    assert!(samples["kafka_controller_kafkacontroller_lastappliedrecordtimestamp"] > 0.0);
+}
+
+/// Returns a batch with one record, a changed header and a valid checksum.
+fn changed_batch(change: impl FnOnce(&mut BatchHeader)) -> bytes::Bytes {
+    let original = batch(&["a"]);
+    let mut header = BatchHeader::parse(&original).unwrap();
+    change(&mut header);
+    header.crc = header.compute_crc(&original[HEADER_BYTES..]);
+    [&header.encode(), &original[HEADER_BYTES..]].concat().into()
 }
 
 fn failed_authentications(address: &str, listener: &str) -> f64 {

@@ -165,3 +165,22 @@ fn a_node_starts_with_the_stores_of_its_file_if_a_dynamic_one_is_missing() {
     node.restart_after(|_| fs::remove_file(&dynamic).unwrap());
     alter(&node, "1", key.to_owned(), of_file);
 }
+
+#[test]
+fn the_only_broker_starts_without_an_oauth_identity() {
+    let at = free_address();
+    let _controller = controller_with(&at, "controller", &[]);
+    let module = "org.apache.kafka.common.security.oauthbearer.OAuthBearerLoginModule required;";
+    let settings = [
+        (
+            "listener.security.protocol.map",
+            "PLAINTEXT:SASL_PLAINTEXT,CONTROLLER:PLAINTEXT",
+        ),
+        ("inter.broker.listener.name", "PLAINTEXT"),
+        ("sasl.enabled.mechanisms", "OAUTHBEARER"),
+        ("sasl.mechanism.inter.broker.protocol", "OAUTHBEARER"),
+        ("listener.name.plaintext.oauthbearer.sasl.jaas.config", module),
+    ];
+    let broker = join_with(&at, "2", &settings);
+    assert_eq!(crate::sasl::handshake(&mut broker.client(), 1, "OAUTHBEARER"), 0);
+}

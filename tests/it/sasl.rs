@@ -197,6 +197,11 @@ fn nothing_else_is_served_before_the_login() {
     assert_eq!(handshake(&mut client, 1, "PLAIN"), illegal);
     assert!(client.is_closed());
 
+    let mut client = connect(&node);
+    assert_eq!(handshake(&mut client, 1, "PLAIN"), 0);
+    assert_eq!(client.call(0, &ApiVersionsRequest::default()).error_code, illegal);
+    assert!(client.is_closed());
+
     // On a listener without SASL, both requests return an error and the connection stays open.
     let mut client = node.client();
     assert_eq!(handshake(&mut client, 0, "PLAIN"), illegal);

@@ -4,6 +4,7 @@
 use kafka_protocol::messages::alter_partition_reassignments_request::{
     ReassignablePartition, ReassignableTopic,
 };
+use kafka_protocol::messages::alter_replica_log_dirs_request::{AlterReplicaLogDir, AlterReplicaLogDirTopic};
 use kafka_protocol::messages::create_partitions_request::CreatePartitionsTopic;
 use kafka_protocol::messages::create_topics_request::{CreatableReplicaAssignment, CreatableTopic};
 use kafka_protocol::messages::delete_topics_request::DeleteTopicState;
@@ -15,13 +16,15 @@ use kafka_protocol::messages::metadata_request::MetadataRequestTopic;
 use kafka_protocol::messages::metadata_response::MetadataResponseTopic;
 use kafka_protocol::messages::update_features_request::FeatureUpdateKey;
 use kafka_protocol::messages::{
-    AlterPartitionReassignmentsRequest, BrokerId, CreatePartitionsRequest, CreateTopicsRequest,
-    DeleteTopicsRequest, DescribeQuorumRequest, ElectLeadersRequest, ListPartitionReassignmentsRequest,
-    MetadataRequest, TopicName, UnregisterBrokerRequest, UpdateFeaturesRequest,
+    AlterPartitionReassignmentsRequest, AlterReplicaLogDirsRequest, BrokerId, CreatePartitionsRequest,
+    CreateTopicsRequest, DeleteTopicsRequest, DescribeQuorumRequest, ElectLeadersRequest,
+    ListPartitionReassignmentsRequest, MetadataRequest, TopicName, UnregisterBrokerRequest,
+    UpdateFeaturesRequest,
 };
 use kafka_protocol::protocol::StrBytes;
 
 use crate::client::Client;
+use crate::cluster::{self, controller_with, free_address, join_with, until};
 use crate::node::Node;
 
 const UNKNOWN_TOPIC_OR_PARTITION: i16 = 3;
@@ -71,6 +74,60 @@ fn describe(client: &mut Client, topic: &str, may_create: bool) -> MetadataRespo
     client.call(13, &request).topics.remove(0)
 }
 
+/// The request that starts the creation does not return the topic.
+fn auto_create(client: &mut Client, topic: &str) -> MetadataResponseTopic {
+    assert_eq!(
+        describe(client, topic, true).error_code,
+        UNKNOWN_TOPIC_OR_PARTITION
+    );
+    until("the topic is created", || {
+        describe(client, topic, false).error_code == 0
+    });
+    describe(client, topic, false)
+}
+
+#[test]
+fn metadata_version_0_omits_offline_replicas() {
+    let at = free_address();
+    let leader = controller_with(&at, "broker,controller", &[]);
+    let mut follower = join_with(&at, "2", &[]);
+    cluster::create(&mut leader.client(), "t", &[1, 2]);
+    follower.close();
+    let replicas = |version| {
+        let topic = MetadataRequestTopic::default().with_name(Some(name("t")));
+        let response = leader.client().call(
+            version,
+            &MetadataRequest::default().with_topics(Some(vec![topic])),
+        );
+        let partition = &response.topics[0].partitions[0];
+        (partition.error_code, partition.replica_nodes.len())
+    };
+    let unavailable = ottla_base::ErrorCode::ReplicaNotAvailable.code();
+    until("the follower is offline", || replicas(0) == (unavailable, 1));
+    assert_eq!(replicas(1), (0, 2));
+}
+
+#[test]
+fn a_log_directory_can_be_selected_before_the_topic_exists() {
+    let folder = tempfile::tempdir().unwrap();
+    let dirs = ["a", "b"].map(|name| folder.path().join(name).display().to_string());
+    let node = Node::start_with(&[("log.dirs", &dirs.join(","))]);
+    let client = &mut node.client();
+    let topic = AlterReplicaLogDirTopic::default()
+        .with_name(name("t"))
+        .with_partitions(vec![0]);
+    let dir = AlterReplicaLogDir::default()
+        .with_path(dirs[1].clone().into())
+        .with_topics(vec![topic]);
+    let response = client.call(2, &AlterReplicaLogDirsRequest::default().with_dirs(vec![dir]));
+    assert_eq!(
+        response.results[0].partitions[0].error_code,
+        UNKNOWN_TOPIC_OR_PARTITION
+    );
+    create(client, vec![wanted("t", 1)], false);
+    assert!(folder.path().join("b/t-0").exists());
+}
+
 /// Monitoring tools request the metadata of internal topics as soon as they start, possibly before the first group
 /// exists.
 #[test]
@@ -90,7 +147,7 @@ fn metadata_requests_create_internal_topics_as_coordinators_do() {
             describe(client, topic, false).error_code,
             UNKNOWN_TOPIC_OR_PARTITION
         );
-        let created = describe(client, topic, true);
+        let created = auto_create(client, topic);
         assert_eq!(
             (created.error_code, created.partitions.len()),
             (0, partitions),
@@ -194,7 +251,7 @@ fn auto_creation_requires_the_create_permission() {
         describe(client, "asked", false).error_code,
         UNKNOWN_TOPIC_OR_PARTITION
     );
-    let made = describe(client, "asked", true);
+    let made = auto_create(client, "asked");
     assert_eq!((made.error_code, made.partitions.len()), (0, 1));
     assert_eq!(
         describe(client, "not a name", true).error_code,
@@ -203,6 +260,16 @@ fn auto_creation_requires_the_create_permission() {
     let careful = Node::start_with(&[("auto.create.topics.enable", "false")]);
     let refused = describe(&mut careful.client(), "asked", true);
     assert_eq!(refused.error_code, UNKNOWN_TOPIC_OR_PARTITION);
+}
+
+#[test]
+fn create_topics_reports_a_setting_in_hours_as_static() {
+    const STATIC_BROKER_CONFIG: i8 = 4;
+    let node = Node::start_with(&[("log.roll.hours", "2")]);
+    let request = CreateTopicsRequest::default().with_topics(vec![wanted("t", 1)]);
+    let configs = node.client().call(7, &request).topics.remove(0).configs.unwrap();
+    let segment_ms = configs.iter().find(|config| config.name.as_str() == "segment.ms");
+    assert_eq!(segment_ms.unwrap().config_source, STATIC_BROKER_CONFIG);
 }
 
 #[test]

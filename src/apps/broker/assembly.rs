@@ -104,6 +104,7 @@ pub(super) fn assemble(
         shares: ShareFetchState::new(config, shares),
         dead_letters,
         share_persister,
+        auto_creations: Default::default(),
         cpu_permits: CpuPermits::new(machine::memory_bytes()),
         logins: listener_security.logins,
         tls: Arc::new(listener_security.tls),

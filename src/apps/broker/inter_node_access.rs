@@ -13,6 +13,7 @@ use ottla_metadata::image::{Acl, ScramMechanism};
 use ottla_security::scram::{Credential, Mechanism};
 
 use super::Preflight;
+use super::peer_settings::missing_identity;
 
 /// Protocol values of the ACL fields.
 const ALLOW: i8 = 3;
@@ -51,6 +52,7 @@ pub(super) fn check(
     for link in links {
         let problems = match &link {
             Ok(link) => {
+                preflight.warnings.extend(missing_identity(link));
                 let link = Link {
                     config,
                     stored,

@@ -3,7 +3,7 @@
 
 use std::sync::Arc;
 
-use ottla_config::{BrokerConfig, EffectiveConfig, PeerConnectionSettings, SettingError};
+use ottla_config::{BrokerConfig, Credentials, EffectiveConfig, PeerConnectionSettings, SettingError};
 use ottla_peers::{PeerSettings, Security};
 
 /// As in Kafka, only the protocol limits the size of responses from other nodes. The fetch settings are not a hard limit,
@@ -51,11 +51,28 @@ fn open(
 ) -> PeerSettingsResult {
     let link = link.map_err(|error| config.locate(error))?;
     let listener = link.listener.clone();
+    if let Some(warning) = missing_identity(&link) {
+        tracing::warn!("{warning}");
+    }
     let security = Security::open(link)
         .map_err(|error| EffectiveConfig::of_file(config.clone()).locate_tls(&listener, error))?;
     Ok(PeerSettings {
         client_id: format!("ottla-{}", config.node_id),
         security: Arc::new(security),
         response_bytes_max: RESPONSE_BYTES_MAX,
+    })
+}
+
+/// Returns a warning if this broker has no OAuth identity for its connections to other brokers.
+pub(super) fn missing_identity(link: &PeerConnectionSettings) -> Option<String> {
+    let Credentials::Token(tokens) = &link.login.as_ref()?.credentials else {
+        return None;
+    };
+    tokens.lacks_identity().then(|| {
+        format!(
+            "this broker cannot connect to other brokers, because the login module of listener {} has no options; set \
+             unsecuredLoginStringClaim_sub, or a token provider with sasl.login.callback.handler.class",
+            link.listener.name
+        )
     })
 }

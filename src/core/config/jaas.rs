@@ -59,6 +59,10 @@ const FLAGS: &[&str] = &["required", "requisite", "sufficient", "optional"];
 pub(super) struct Options(BTreeMap<String, String>);
 
 impl Options {
+    pub fn is_empty(&self) -> bool {
+        self.0.is_empty()
+    }
+
     /// Returns the trimmed value of an option, or `None` if it is missing or blank.
     pub fn get(&self, name: &str) -> Option<&str> {
         let value = self.0.get(name)?.trim();

@@ -62,7 +62,7 @@ pub(super) fn of(originals: &BTreeMap<String, OriginalValue>) -> StartupWarnings
                 entry.location
             )),
             Some(def) => warnings.push(without_effect(def, key, entry)),
-            None if is_undefined_but_read(key) => {}
+            None if is_undefined_but_read(key, originals) => {}
             None => unknown.push(match suggestions::similar_key(key) {
                 Some(similar) => format!("{key} ({}; did you mean {similar}?)", entry.location),
                 None => name(),
@@ -161,10 +161,15 @@ fn differs(def: &ConfigDef, text: &str) -> bool {
 }
 
 /// Returns whether Kafka reads the key although it does not define it.
-fn is_undefined_but_read(key: &str) -> bool {
+fn is_undefined_but_read(key: &str, originals: &BTreeMap<String, OriginalValue>) -> bool {
+    let without_prefix = |prefix_key: Key<String>, default: &str| {
+        let prefix = originals.get(prefix_key.name());
+        key.strip_prefix(prefix.map_or(default, |entry| entry.value.trim()))
+    };
     key.starts_with("config.providers.")
-        || key.starts_with("rlmm.config.")
-        || key.strip_prefix("rsm.config.").is_some_and(tiered::is_plugin_key)
+        || without_prefix(keys::REMOTE_LOG_METADATA_MANAGER_IMPL_PREFIX, "rlmm.config.").is_some()
+        || without_prefix(keys::REMOTE_LOG_STORAGE_MANAGER_IMPL_PREFIX, "rsm.config.")
+            .is_some_and(tiered::is_plugin_key)
         || matches!(key, "super.users" | "allow.everyone.if.no.acl.found")
 }
 

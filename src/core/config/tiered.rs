@@ -458,6 +458,14 @@ mod tests {
     }
 
     #[test]
+    fn settings_with_a_custom_prefix_cause_no_warning() {
+        let key = "own.storage.s3.region";
+        let settings = [("remote.log.storage.manager.impl.prefix", "own."), (key, "x")];
+        let config = test_config::load(&[], &settings, None).unwrap();
+        assert!(!config.notices().iter().any(|warning| warning.contains(key)));
+    }
+
+    #[test]
     fn unsupported_settings_are_refused() {
         for (key, value) in [
             ("remote.log.storage.manager.class.name", "com.example.Manager"),

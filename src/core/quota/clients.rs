@@ -3,6 +3,7 @@
 //! Without quotas, a request only checks one flag. Otherwise it looks up the limit without a lock, and then briefly
 //! locks one of sixteen shards of the clients' meters.
 
+use std::collections::BTreeMap;
 use std::hash::{BuildHasher, RandomState};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -33,9 +34,9 @@ pub enum Measured {
 
 pub struct ClientQuotas {
     is_any_set: AtomicBool,
-    produced_bytes: Quota<WindowedRate>,
-    fetched_bytes: Quota<WindowedRate>,
-    request_time: Quota<WindowedRate>,
+    produced_bytes: Quota<ClientRate>,
+    fetched_bytes: Quota<ClientRate>,
+    request_time: Quota<ClientRate>,
     partition_changes: Quota<TokenBucket>,
 }
 
@@ -77,7 +78,7 @@ impl ClientQuotas {
         self.is_any_set.store(is_any_set, Ordering::Relaxed);
     }
 
-    fn rate(&self, measured: Measured) -> &Quota<WindowedRate> {
+    fn rate(&self, measured: Measured) -> &Quota<ClientRate> {
         match measured {
             Measured::ProducedBytes => &self.produced_bytes,
             Measured::FetchedBytes => &self.fetched_bytes,
@@ -88,23 +89,49 @@ impl ClientQuotas {
     /// Records an amount and returns the throttle time of the client in milliseconds.
     pub fn record(&self, measured: Measured, client: Client<'_>, amount: f64, now_ms: i64) -> i64 {
         let quota = self.rate(measured);
-        let wait_ms = quota.with(client, now_ms, |rate, limit| {
-            rate.record(quota.windows, amount, now_ms);
-            rate.wait_ms(quota.windows, limit, now_ms)
-        });
-        let wait_ms = wait_ms.unwrap_or(0);
-        match measured {
+        let wait_ms_max = match measured {
             // Throttling by request time is limited to one window, because the client may have to send heartbeats.
-            Measured::RequestTime => wait_ms.min(quota.windows.length_ms()),
-            Measured::ProducedBytes | Measured::FetchedBytes => wait_ms,
+            Measured::RequestTime => quota.windows.length_ms(),
+            Measured::ProducedBytes | Measured::FetchedBytes => i64::MAX,
+        };
+        let wait_ms = quota.with(client, now_ms, |meter, applicable| {
+            meter.set_entity(&applicable);
+            meter.rate.record(quota.windows, amount, now_ms);
+            let wait_ms = meter
+                .rate
+                .wait_ms(quota.windows, applicable.limit, now_ms)
+                .min(wait_ms_max);
+            if wait_ms > 0 {
+                meter.throttled_requests.record(quota.windows, 1.0, now_ms);
+                meter.throttle_ms.record(quota.windows, wait_ms as f64, now_ms);
+            }
+            wait_ms
+        });
+        wait_ms.unwrap_or(0)
+    }
+
+    /// Returns the usage of the entities that have a quota and were active in the last windows, by user and client id.
+    /// A name is empty if the quota does not depend on it.
+    pub fn usage(&self, measured: Measured, now_ms: i64) -> BTreeMap<(String, String), QuotaUsage> {
+        let quota = self.rate(measured);
+        let mut all = Vec::new();
+        for shard in &quota.shards {
+            let mut meters = shard.lock();
+            let active = meters
+                .unshared()
+                .filter(|meter| !meter.is_idle(quota.windows, now_ms));
+            all.extend(
+                active.filter_map(|meter| Some((meter.entity.clone()?, meter.usage(quota.windows, now_ms)))),
+            );
         }
+        all.into_iter().collect()
     }
 
     /// Subtracts an amount that was recorded but not sent to the client.
     pub fn revert(&self, measured: Measured, client: Client<'_>, amount: f64, now_ms: i64) {
         let quota = self.rate(measured);
-        quota.with(client, now_ms, |rate, _| {
-            rate.record(quota.windows, -amount, now_ms);
+        quota.with(client, now_ms, |meter, _| {
+            meter.rate.record(quota.windows, -amount, now_ms);
         });
     }
 
@@ -119,15 +146,17 @@ impl ClientQuotas {
     /// Records partition changes, or returns the time in milliseconds for which the client must wait before making any.
     pub fn change_partitions(&self, client: Client<'_>, partitions: usize, now_ms: i64) -> Result<(), i64> {
         let quota = &self.partition_changes;
-        let changed = quota.with(client, now_ms, |bucket, limit| {
-            match bucket.wait_ms(quota.windows, limit, now_ms) {
+        let changed = quota.with(
+            client,
+            now_ms,
+            |bucket, ApplicableQuota { limit, .. }| match bucket.wait_ms(quota.windows, limit, now_ms) {
                 0 => {
                     bucket.consume(quota.windows, limit, partitions as f64, now_ms);
                     Ok(())
                 }
                 wait_ms => Err(wait_ms),
-            }
-        });
+            },
+        );
         changed.unwrap_or(Ok(()))
     }
 
@@ -135,11 +164,55 @@ impl ClientQuotas {
     /// changes, and returns for how many milliseconds the client must be throttled.
     pub fn changed_partitions(&self, client: Client<'_>, partitions: usize, now_ms: i64) -> i64 {
         let quota = &self.partition_changes;
-        let wait_ms = quota.with(client, now_ms, |bucket, limit| {
+        let wait_ms = quota.with(client, now_ms, |bucket, ApplicableQuota { limit, .. }| {
             bucket.consume(quota.windows, limit, partitions as f64, now_ms);
             bucket.wait_ms(quota.windows, limit, now_ms)
         });
         wait_ms.unwrap_or(0)
+    }
+}
+
+/// Usage of a quota in the last windows.
+#[derive(Clone, Copy, Debug)]
+pub struct QuotaUsage {
+    pub per_second: f64,
+    /// Average throttle time of the throttled requests; NaN if there were none.
+    pub throttle_ms: f64,
+}
+
+/// Entities with longer names have no metrics. This bounds the memory of a meter.
+const ENTITY_BYTES_MAX: usize = 512;
+
+/// The rate of one entity, with the data for its metrics.
+#[derive(Default)]
+struct ClientRate {
+    rate: WindowedRate,
+    /// User and client id.
+    entity: Option<(String, String)>,
+    throttled_requests: WindowedRate,
+    throttle_ms: WindowedRate,
+}
+
+impl ClientRate {
+    fn set_entity(&mut self, quota: &ApplicableQuota<'_>) {
+        let (user, client_id) = (quota.user.unwrap_or(""), quota.client_id.unwrap_or(""));
+        if self.entity.is_none() && user.len() + client_id.len() <= ENTITY_BYTES_MAX {
+            self.entity = Some((user.to_owned(), client_id.to_owned()));
+        }
+    }
+
+    fn usage(&mut self, windows: Windows, now_ms: i64) -> QuotaUsage {
+        QuotaUsage {
+            per_second: self.rate.per_second(windows, now_ms),
+            throttle_ms: self.throttle_ms.per_second(windows, now_ms)
+                / self.throttled_requests.per_second(windows, now_ms),
+        }
+    }
+}
+
+impl Meter for ClientRate {
+    fn is_idle(&self, windows: Windows, now_ms: i64) -> bool {
+        self.rate.is_idle(windows, now_ms)
     }
 }
 
@@ -163,19 +236,19 @@ impl<M: Meter> Quota<M> {
         }
     }
 
-    /// Calls `f` with the client's meter and limit. Returns `None` if the client has no quota; then nothing is
+    /// Calls `f` with the client's meter and quota. Returns `None` if the client has no quota; then nothing is
     /// measured.
-    fn with<R>(&self, client: Client<'_>, now_ms: i64, f: impl FnOnce(&mut M, f64) -> R) -> Option<R> {
+    fn with<R>(
+        &self,
+        client: Client<'_>,
+        now_ms: i64,
+        f: impl FnOnce(&mut M, ApplicableQuota<'_>) -> R,
+    ) -> Option<R> {
         let quota = self.limits.load().find(client.user, client.client_id)?;
-        let ApplicableQuota {
-            limit,
-            user,
-            client_id,
-        } = quota;
-        let hash = self.hasher.hash_one((user, client_id));
+        let hash = self.hasher.hash_one((quota.user, quota.client_id));
         let shard = self.shards.get(hash as usize % SHARDS)?;
         let mut meters = shard.lock();
-        Some(f(meters.get(hash, self.windows, now_ms), limit))
+        Some(f(meters.get(hash, self.windows, now_ms), quota))
     }
 }
 

@@ -11,7 +11,7 @@ mod meters;
 mod windows;
 
 pub use bucket::TokenBucket;
-pub use clients::{AllLimits, Client, ClientQuotas, Measured};
+pub use clients::{AllLimits, Client, ClientQuotas, Measured, QuotaUsage};
 pub use limits::{Entity, Limits};
 pub use meters::Meters;
 pub use windows::{WindowedRate, Windows};

@@ -40,6 +40,13 @@ impl<M: Meter> Meters<M> {
             .or_default()
     }
 
+    /// Returns the meters that belong to a single entity.
+    pub(crate) fn unshared(&mut self) -> impl Iterator<Item = &mut M> {
+        self.by_hash
+            .iter_mut()
+            .filter_map(|(hash, meter)| (*hash != SHARED).then_some(meter))
+    }
+
     fn sweep(&mut self, windows: Windows, now_ms: i64) {
         if now_ms.saturating_sub(self.swept_ms) >= SWEEP_INTERVAL_MS || now_ms < self.swept_ms {
             self.by_hash.retain(|_, meter| !meter.is_idle(windows, now_ms));

@@ -1,5 +1,6 @@
 //! Request context for handlers.
 
+use std::collections::HashSet;
 use std::sync::Arc;
 
 use arc_swap::ArcSwap;
@@ -20,6 +21,7 @@ use ottla_replica::scrub::Scrubber;
 use ottla_replica::{ReplicaManager, TransactionVerifier};
 use ottla_wire::header::ResponseHeader;
 use ottla_wire::service::ConnectionInfo;
+use parking_lot::Mutex;
 
 use super::activity::Activity;
 use super::authorizer::Authorizer;
@@ -64,6 +66,8 @@ pub struct Node {
     pub shares: Arc<ShareFetchState>,
     /// Writes to the dead-letter queues of share groups.
     pub dead_letters: Arc<DeadLetterWriter>,
+    /// Topics that are being created for Metadata requests.
+    pub auto_creations: Mutex<HashSet<String>>,
     pub cpu_permits: CpuPermits,
     /// SASL configuration of the listeners: `Logins::open(&config)`.
     pub logins: Logins,

@@ -18,6 +18,7 @@ mod ctx;
 pub mod dispatch;
 pub mod elections;
 mod endpoints;
+pub mod event_counts;
 mod forwarding;
 pub mod hidden_topics;
 mod internal_requests;

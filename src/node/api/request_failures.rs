@@ -1,4 +1,4 @@
-//! Counts of error codes in responses, of throttled requests and of failed logins.
+//! Counts of error codes in responses and of throttled requests.
 //!
 //! Only failed and throttled requests take the locks. The keys come from fixed sets, so clients cannot make the maps grow.
 
@@ -23,8 +23,6 @@ pub struct RequestFailures {
     errors: Mutex<BTreeMap<(i16, i16), u64>>,
     /// By API name.
     throttled: Mutex<BTreeMap<&'static str, Throttled>>,
-    /// By listener name.
-    failed_logins: Mutex<BTreeMap<String, u64>>,
 }
 
 /// Requests that exceeded a client quota.
@@ -74,10 +72,6 @@ impl RequestFailures {
         throttled.time_ms = throttled.time_ms.saturating_add(time_ms);
     }
 
-    pub(super) fn record_failed_login(&self, listener: &str) {
-        *self.failed_logins.lock().entry(listener.to_owned()).or_default() += 1;
-    }
-
     /// Returns the number of errors by API name and error code.
     pub fn errors(&self) -> Vec<(&'static str, ErrorCode, u64)> {
         let errors = self.errors.lock().clone().into_iter();
@@ -91,10 +85,5 @@ impl RequestFailures {
     /// Returns the throttled requests by API name.
     pub fn throttled(&self) -> BTreeMap<&'static str, Throttled> {
         self.throttled.lock().clone()
-    }
-
-    /// Returns the number of failed SASL authentications on a listener.
-    pub fn failed_logins(&self, listener: &str) -> u64 {
-        self.failed_logins.lock().get(listener).copied().unwrap_or(0)
     }
 }

@@ -11,6 +11,7 @@ use std::time::{Duration, Instant};
 use ottla_wire::service::ConnectionInfo;
 
 use super::ctx::Node;
+use super::event_counts::EventCounts;
 use super::request_failures::RequestFailures;
 use super::table::{Class, ROWS, Row};
 use super::{MaybeReady, Response};
@@ -60,6 +61,7 @@ const PARTS: usize = 3;
 
 pub struct RequestMetrics {
     pub failures: RequestFailures,
+    pub events: EventCounts,
     stripes: [Stripe; STRIPES],
     times: [OnceLock<Box<[Times; PARTS]>>; NAMES],
     started_at: Instant,
@@ -95,6 +97,7 @@ impl Default for RequestMetrics {
     fn default() -> Self {
         Self {
             failures: RequestFailures::default(),
+            events: EventCounts::default(),
             stripes: std::array::from_fn(|_| Stripe(std::array::from_fn(|_| AtomicU64::new(0)))),
             times: std::array::from_fn(|_| OnceLock::new()),
             started_at: Instant::now(),

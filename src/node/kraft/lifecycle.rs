@@ -155,7 +155,7 @@ impl BrokerLifecycle {
     /// must not expire. Responses can be late because a controller in this process responds only after the node has
     /// applied all earlier metadata changes.
     ///
-    /// During the controlled shutdown of another broker, heartbeats also follow each metadata change.
+    /// Some metadata changes cause an additional heartbeat: see [`Self::report_is_due`].
     pub async fn send_heartbeats(&self, dir_failures: &FailedDirs, report: impl Fn() -> ReplicaReport) {
         let mut was_fenced = true;
         let every = Duration::from_millis(self.identity.heartbeat_interval_ms);
@@ -164,15 +164,16 @@ impl BrokerLifecycle {
         let mut interval = interval(every);
         interval.set_missed_tick_behavior(MissedTickBehavior::Delay);
         let mut published = self.controller.published();
-        let mut reported_offset = -1;
+        let (mut reported_offset, mut reported_cordons) = (-1, Vec::new());
         loop {
             tokio::select! {
                 _ = interval.tick() => {}
                 () = dir_failures.next() => {}
-                () = self.shutdown_awaits_report(&mut published, reported_offset) => {}
+                () = self.report_is_due(&mut published, reported_offset, &reported_cordons) => {}
                 () = is_set(&self.is_leaving) => return,
             }
             reported_offset = published.borrow_and_update().offset;
+            reported_cordons = self.cordoned_dirs();
             if self.controller.is_metadata_blocked() {
                 // This broker would not notice that it has become a leader, so its session must expire.
                 continue;
@@ -220,24 +221,31 @@ impl BrokerLifecycle {
         }
     }
 
-    /// Resolves when this node has applied metadata after `reported_offset` and another broker is in controlled shutdown.
-    /// The controller lets that broker stop only after the heartbeats of all others have confirmed that they know the new
-    /// leaders of its partitions.
-    async fn shutdown_awaits_report(
+    /// Resolves when the cordoned log directories have changed, or when this node has applied metadata after
+    /// `reported_offset` while another broker is in controlled shutdown. The controller lets that broker stop only after
+    /// the heartbeats of all others have confirmed that they know the new leaders of its partitions.
+    async fn report_is_due(
         &self,
         published: &mut watch::Receiver<Arc<Image>>,
         reported_offset: i64,
+        reported_cordons: &[Uuid],
     ) {
         let is_leaving = |broker: &Broker| {
             broker.id != self.identity.broker_id && broker.in_controlled_shutdown && !broker.fenced
         };
         let awaits_report = |image: &Arc<Image>| {
-            image.offset > reported_offset && image.brokers.values().any(|broker| is_leaving(broker))
+            self.cordoned_dirs() != reported_cordons
+                || (image.offset > reported_offset && image.brokers.values().any(|broker| is_leaving(broker)))
         };
         if published.wait_for(awaits_report).await.is_err() {
             // The node no longer receives metadata and stops.
             std::future::pending().await
         }
+    }
+
+    fn cordoned_dirs(&self) -> Vec<Uuid> {
+        let cordoned = self.identity.dirs.iter().filter(|dir| dir.is_cordoned());
+        cordoned.map(|dir| dir.id()).collect()
     }
 
     /// Returns whether the controller knows the replicas of each log directory (KIP-858). Otherwise it accepts the report
@@ -320,11 +328,10 @@ impl BrokerLifecycle {
         beat: &Heartbeat,
         limit: Duration,
     ) -> Result<HeartbeatResponse, Problem> {
-        let cordoned = self.identity.dirs.iter().filter(|dir| dir.is_cordoned());
         let request = Heartbeat {
             broker_id: self.identity.broker_id,
             broker_epoch: self.epoch(),
-            cordoned_log_dirs: Some(cordoned.map(|dir| dir.id()).collect()),
+            cordoned_log_dirs: Some(self.cordoned_dirs()),
             ..beat.clone()
         };
         self.controller.heartbeat(request, limit).await

@@ -154,6 +154,9 @@ impl Tier {
         let end = self.metadata.with(partition.id(), |segments| {
             segments.tiered_end(log.local_start_offset(), &lineage)
         });
+        if end > log.log_start_offset() {
+            partition.update_remote_stats(|stats| stats.copied_end = end);
+        }
         log.set_tiered_end(end, truncations);
         let config = log.config().remote.filter(|_| is_leader);
         let due = config.map_or(Ok(Vec::new()), |config| {

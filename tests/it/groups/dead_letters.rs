@@ -133,6 +133,8 @@ fn a_missing_queue_is_created_only_if_that_is_enabled() {
     let node = Node::start_with(SETTINGS);
     let mut member = Member::start(&node);
     member.reject(0, 1);
+    let rejected = r#"kafka_server_sharegroupmetrics_recordacknowledgements_total{ackType="Reject"}"#;
+    assert_eq!(metrics(&node)[rejected], 2.0);
     until("records are archived", || member.archiving(&node).is_empty());
     assert_eq!(
         metric(&node, "ottla_deadletterqueue_dropped_records_total"),

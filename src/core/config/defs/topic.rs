@@ -35,7 +35,7 @@ config_defs! { TOPIC for Topic:
         "Replicas that are throttled on the follower side, as `partition:broker` pairs, or `*` for all.";
     INDEX_INTERVAL_BYTES "index.interval.bytes" Int = "4096", AtLeast(0), Medium ClusterWide Used,
         "Bytes of the log between two entries of the offset index. Smaller values give larger indexes and shorter scans.";
-    INTERNAL_SEGMENT_BYTES "internal.segment.bytes" Int = null, Any, Medium ClusterWide Accepted internal,
+    INTERNAL_SEGMENT_BYTES "internal.segment.bytes" Int = null, Any, Medium ClusterWide Used internal,
         "Segment size below the normal minimum, for Kafka's own tests.";
     LEADER_REPLICATION_THROTTLED_REPLICAS
         "leader.replication.throttled.replicas" List = "", ThrottledReplicas, Medium ClusterWide Used,

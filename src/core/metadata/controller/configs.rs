@@ -135,6 +135,7 @@ fn alter_resource(
     changes: Vec<(String, Option<String>)>,
 ) -> Result<Vec<Record>, Problem> {
     refuse_name(resource)?;
+    refuse_unsupported_cordon(image, resource, &changes)?;
     let before: BTreeMap<&str, &str> = pairs(image, resource).collect();
     let mut own = before.clone();
     for (key, value) in &changes {
@@ -165,6 +166,22 @@ fn alter_resource(
         records.push(config_record(resource, key, value));
     }
     Ok(records)
+}
+
+fn refuse_unsupported_cordon(
+    image: &Image,
+    resource: &ConfigResource,
+    changes: &[(String, Option<String>)],
+) -> Result<(), Problem> {
+    const KEY: &str = "cordoned.log.dirs";
+    let is_cordon = resource.kind == ConfigKind::Broker && changes.iter().any(|(key, _)| key == KEY);
+    if is_cordon && !image.features.metadata_version().has_cordoned_dirs() {
+        let message = format!(
+            "The {KEY} configuration value cannot be set because it requires metadata.version >= 4.3-IV0"
+        );
+        return Err(Problem::new(ErrorCode::InvalidConfig, message));
+    }
+    Ok(())
 }
 
 fn validate(

@@ -93,7 +93,10 @@ fn check_entity(entity: &QuotaEntity, is_host: impl Fn(&str) -> bool) -> Result<
         return Ok(false);
     };
     if parts.len() > 1 {
-        return invalid("An ip cannot be combined with a user or a client-id.".to_owned());
+        return invalid(
+            "Invalid quota entity combination, IP entity should not be combined with User or ClientId"
+                .to_owned(),
+        );
     }
     match host.as_deref().filter(|host| !is_host(host)) {
         Some(host) => invalid(format!("{host} is not a valid IP or resolvable host.")),
@@ -215,7 +218,7 @@ mod tests {
             ),
             (
                 set(&entity(&[("ip", None), ("user", None)]), &rate),
-                "An ip cannot be combined",
+                "Invalid quota entity combination",
             ),
             (set(&ip(Some("nowhere")), &rate), "nowhere is not a valid IP"),
             (

@@ -406,9 +406,7 @@ fn requested_partitions(topic: &CreateTopic, defaults: &EffectiveConfig) -> usiz
 fn too_many_partitions() -> Problem {
     Problem::new(
         ErrorCode::PolicyViolation,
-        format!(
-            "Excessively large number of partitions per request. Maximum is {PARTITIONS_PER_REQUEST_MAX}."
-        ),
+        "Excessively large number of partitions per request.",
     )
 }
 

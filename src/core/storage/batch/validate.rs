@@ -28,6 +28,8 @@ const RECORD_ERRORS_MAX: usize = 10_000;
 /// Maximum size for recompressing on the current thread. Compression takes at least ten times as long as decompression.
 const REBUILT_AT_ONCE_BYTES_MAX: usize = 16 << 10;
 
+const MISSING_KEY: &str = "Compacted topic cannot accept message without key";
+
 /// Topic settings for the validation.
 #[derive(Clone, Copy, Debug)]
 pub struct ValidationRules {
@@ -61,6 +63,9 @@ pub enum ValidationError {
         errors: Vec<RecordError>,
         message: String,
     },
+    /// The offsets, the record count or the sequence number in the header are invalid, or the batch is a control batch.
+    #[error("{0}")]
+    InvalidHeader(String),
     #[error("unknown compression codec")]
     UnsupportedCompression,
     /// The validation was too expensive for the current thread and [`LongWork::run`] rejected it, so the caller must
@@ -74,6 +79,12 @@ pub enum ValidationError {
 pub struct RecordError {
     pub index: i32,
     pub message: String,
+}
+
+impl RecordError {
+    pub fn is_missing_key(&self) -> bool {
+        self.message == MISSING_KEY
+    }
 }
 
 /// A validated batch: `header` is the adjusted copy, `body` the original or rebuilt records. Both are written with one
@@ -192,22 +203,24 @@ fn check_frame(batch: &[u8], header: &BatchHeader, rules: &ValidationRules) -> R
         return Err(ValidationError::Corrupt);
     }
     if header.is_control() {
-        return Err(invalid("clients may not write control records".into()));
+        return Err(ValidationError::InvalidHeader(
+            "clients may not write control records".into(),
+        ));
     }
     if header.record_count <= 0 {
-        return Err(invalid(format!(
+        return Err(ValidationError::InvalidHeader(format!(
             "a batch cannot have {} records",
             header.record_count
         )));
     }
     if i64::from(header.last_offset_delta) + 1 != i64::from(header.record_count) {
-        return Err(invalid(format!(
+        return Err(ValidationError::InvalidHeader(format!(
             "a last offset delta of {} does not go with {} records",
             header.last_offset_delta, header.record_count
         )));
     }
     if header.has_producer_id() && header.base_sequence < 0 {
-        return Err(invalid(format!(
+        return Err(ValidationError::InvalidHeader(format!(
             "sequence number {} is not one, and producer id {} needs one",
             header.base_sequence, header.producer_id
         )));
@@ -320,8 +333,7 @@ impl<'a, R: BufRead, const IS_LIMITED: bool> Pass<'a, R, IS_LIMITED> {
                 header.base_timestamp.wrapping_add(record.timestamp_delta)
             };
             if self.rules.compact && !record.has_key {
-                let message = "Compacted topic cannot accept message without key";
-                self.refused.add(index, message.into());
+                self.refused.add(index, MISSING_KEY.into());
             } else if !times.accept(timestamp) {
                 self.refused.has_bad_timestamp = true;
                 self.refused.add(index, times.error(timestamp));

@@ -77,7 +77,9 @@ fn read(batch: &[u8]) -> Vec<Record> {
 
 fn message(result: Result<ValidBatch, ValidationError>) -> String {
     match result {
-        Err(ValidationError::InvalidRecord { message, .. }) => message,
+        Err(ValidationError::InvalidRecord { message, .. } | ValidationError::InvalidHeader(message)) => {
+            message
+        }
         other => panic!("expected InvalidRecord, found {other:?}"),
     }
 }

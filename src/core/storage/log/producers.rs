@@ -5,6 +5,7 @@
 use std::collections::{BTreeSet, HashMap};
 use std::ops::Range;
 use std::sync::Arc;
+use std::time::Duration;
 
 use super::integrity::merge;
 use super::read::index_of;
@@ -141,6 +142,15 @@ impl Log {
             .producers
             .starts_transaction(start.producer_id, start.producer_epoch)?;
         Ok(begins.then(|| writer.verifications.start(start, now_ms)))
+    }
+
+    /// Reads the producer state. Returns `None` if the append lock is not available within `timeout`.
+    pub fn try_read_producers<T>(
+        &self,
+        timeout: Duration,
+        read: impl FnOnce(&ProducerState) -> T,
+    ) -> Option<T> {
+        Some(read(&self.writer.try_lock_for(timeout)?.producers))
     }
 
     /// Takes over the pending verifications of `from`, which this log replaces.

@@ -71,6 +71,15 @@ impl ProducerState {
         self.entries.get(&producer_id)
     }
 
+    pub fn count(&self) -> usize {
+        self.entries.len()
+    }
+
+    /// Returns the timestamp of the last batch of the oldest open transaction.
+    pub fn oldest_transaction_timestamp_ms(&self) -> Option<i64> {
+        Some(self.get(*self.ongoing.values().next()?)?.last_timestamp_ms)
+    }
+
     pub fn entries(&self) -> impl Iterator<Item = &ProducerEntry> {
         self.entries.values()
     }

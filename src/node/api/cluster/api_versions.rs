@@ -19,11 +19,19 @@ use ottla_wire::messages::api_versions::ApiVersionsRequest;
 use ottla_wire::{Body, NodeApiVersions, WireError, activity, repair};
 
 use crate::table::{self, Class, Row};
-use crate::{Ctx, MaybeReady};
+use crate::{Ctx, MaybeReady, Response, sasl};
 
-pub fn handle(ctx: &Ctx, request: ApiVersionsRequest) -> MaybeReady<ApiVersionsResponse> {
+pub fn handle(ctx: &Ctx, request: ApiVersionsRequest) -> MaybeReady<Response<ApiVersionsResponse>> {
+    let failed = |error: ErrorCode| ApiVersionsResponse::default().with_error_code(error.code());
+    if sasl::awaits_token(ctx) {
+        return sasl::refuse(
+            ctx,
+            failed(ErrorCode::IllegalSaslState),
+            "request during authentication",
+        );
+    }
     if let Err(error) = check(ctx, &request) {
-        return MaybeReady::Now(ApiVersionsResponse::default().with_error_code(error.code()));
+        return MaybeReady::Now(failed(error).into());
     }
     let is_ottla = request.client_software_name == activity::SOFTWARE_NAME;
     if ctx.api_version >= 3 {
@@ -48,7 +56,7 @@ pub fn handle(ctx: &Ctx, request: ApiVersionsRequest) -> MaybeReady<ApiVersionsR
         response.unknown_tagged_fields.insert(activity::TAG, Bytes::new());
         response.unknown_tagged_fields.insert(repair::TAG, Bytes::new());
     }
-    MaybeReady::Now(response)
+    MaybeReady::Now(response.into())
 }
 
 fn check(ctx: &Ctx, request: &ApiVersionsRequest) -> Result<(), ErrorCode> {

@@ -47,11 +47,11 @@ pub fn handle(ctx: &Ctx, request: DescribeClusterRequest) -> MaybeReady<Describe
         ),
         (BROKERS, true) => refused(
             ErrorCode::MismatchedEndpointType,
-            "this is a controller listener; send the request to a broker listener",
+            "The request was sent to an endpoint of type CONTROLLER, but we wanted an endpoint of type BROKER",
         ),
         (CONTROLLERS, false) => refused(
             ErrorCode::MismatchedEndpointType,
-            "this is a broker listener; send the request to a controller listener",
+            "The request was sent to an endpoint of type BROKER, but we wanted an endpoint of type CONTROLLER",
         ),
         _ => refused(ErrorCode::UnsupportedEndpointType, "unknown endpoint type"),
     };

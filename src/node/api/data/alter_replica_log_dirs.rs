@@ -89,11 +89,18 @@ fn start_move(ctx: &Ctx, name: &TopicPartition, dir: Uuid) -> Result<(), ErrorCo
             tokio::spawn(run_move(ctx.node.clone(), replica_move));
             Ok(())
         }
+        Err(MoveError::NotHosted) if !exists(ctx, name) => Err(ErrorCode::UnknownTopicOrPartition),
         Err(error) => {
             tracing::warn!(partition = %name, %error, "replica move rejected");
             Err(error.code())
         }
     }
+}
+
+fn exists(ctx: &Ctx, name: &TopicPartition) -> bool {
+    let image = ctx.image();
+    let topic = image.topics.by_name(&name.topic);
+    topic.is_some_and(|topic| topic.partitions.contains_key(&name.partition))
 }
 
 /// Resumes moves that a restart interrupted.

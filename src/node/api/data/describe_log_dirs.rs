@@ -73,7 +73,7 @@ fn describe(ctx: &Ctx, request: DescribeLogDirsRequest) -> DescribeLogDirsRespon
             let lag = source.map_or(-1, |source| source.log_end_offset() - log.log_end_offset());
             topics.add(log, lag, true);
         }
-        result_of(dir, topics)
+        result_of(ctx, dir, topics)
     });
     response(ErrorCode::None, results.collect())
 }
@@ -102,7 +102,7 @@ pub(crate) fn described_path(dir: &LogDir) -> String {
     path.components().as_path().to_string_lossy().into_owned()
 }
 
-fn result_of(dir: &LogDir, topics: Topics) -> DescribeLogDirsResult {
+fn result_of(ctx: &Ctx, dir: &LogDir, topics: Topics) -> DescribeLogDirsResult {
     let volume = nix::sys::statvfs::statvfs(dir.path())
         .ok()
         .filter(|_| !dir.is_offline());
@@ -121,7 +121,7 @@ fn result_of(dir: &LogDir, topics: Topics) -> DescribeLogDirsResult {
         |blocks: u64| i64::try_from(blocks.saturating_mul(volume.fragment_size())).unwrap_or(i64::MAX);
     DescribeLogDirsResult {
         error_code: ErrorCode::None.code(),
-        is_cordoned: dir.is_cordoned(),
+        is_cordoned: dir.is_cordoned() && ctx.image().features.metadata_version().has_cordoned_dirs(),
         log_dir,
         topics: topics
             .0

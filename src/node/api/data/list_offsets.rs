@@ -304,7 +304,15 @@ impl Lookup {
                     NOTHING
                 })
             }
-            LATEST_TIERED | EARLIEST_PENDING_UPLOAD => Ok(NOTHING),
+            LATEST_TIERED => {
+                // Like Kafka, returns the last copied offset even after its deletion.
+                let copied_end = partition.remote_stats().map_or(0, |stats| stats.copied_end);
+                Ok(Found {
+                    offset: copied_end.min(log.tiered_end()) - 1,
+                    ..NOTHING
+                })
+            }
+            EARLIEST_PENDING_UPLOAD => Ok(NOTHING),
             _ => {
                 if let Some(found) = by_time(&log)?.filter(|found| found.offset < bound) {
                     return Ok(Found {

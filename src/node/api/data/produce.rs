@@ -27,6 +27,7 @@ use super::partition_lookup;
 use super::produce_partition::{BatchSummary, Failure, PendingBatch, ProducePartition, State};
 use crate::authorizer::{Operation, Resource};
 use crate::cpu_permits::Step;
+use crate::event_counts::InvalidRecords;
 use crate::txn::verification::{LocalCheck, Support, Target, Verification, Verified};
 use crate::{Ctx, MaybeReady, Response};
 
@@ -296,7 +297,7 @@ fn refused(error: ValidationError, log_start_offset: i64) -> Failure {
         ValidationError::TooLarge { .. } | ValidationError::DecompressedTooLarge(_) => {
             ErrorCode::MessageTooLarge
         }
-        ValidationError::InvalidRecord { .. } => ErrorCode::InvalidRecord,
+        ValidationError::InvalidRecord { .. } | ValidationError::InvalidHeader(_) => ErrorCode::InvalidRecord,
         ValidationError::InvalidTimestamp { .. } => ErrorCode::InvalidTimestamp,
         ValidationError::UnsupportedCompression => ErrorCode::UnsupportedCompressionType,
         // Validation was postponed and has not run.
@@ -305,11 +306,20 @@ fn refused(error: ValidationError, log_start_offset: i64) -> Failure {
     match error {
         ValidationError::InvalidRecord { errors, message }
         | ValidationError::InvalidTimestamp { errors, message } => Failure {
-            code,
             log_start_offset,
             record_errors: errors,
             message: Some(message),
-            current_leader: None,
+            ..code.into()
+        },
+        ValidationError::InvalidHeader(message) => Failure {
+            log_start_offset,
+            message: Some(message),
+            invalid: Some(InvalidRecords::OffsetOrSequence),
+            ..code.into()
+        },
+        ValidationError::Corrupt => Failure {
+            invalid: Some(InvalidRecords::Checksum),
+            ..code.into()
         },
         ValidationError::DecompressedTooLarge(_) => Failure {
             message: Some(error.to_string()),

@@ -42,7 +42,7 @@ impl Produce {
         let mut response = Response::none();
         for partition in &self.partitions {
             if let State::Failed(failure) = &partition.state {
-                ctx.node.meters.failures.record_error(ctx.api_key, failure.code);
+                failure.record(ctx);
                 response = Response::close("a produce request with acks=0 failed");
             }
         }
@@ -150,7 +150,7 @@ impl Produce {
             let State::Failed(failure) = &mut partition.state else {
                 continue;
             };
-            ctx.node.meters.failures.record_error(ctx.api_key, failure.code);
+            failure.record(ctx);
             if failure.code == ErrorCode::NotLeaderOrFollower
                 && ctx.api_version >= LEADER_HINT_FROM
                 && let Some(hint) = partition_lookup::leader_hint(ctx, &partition.topic, partition.index)

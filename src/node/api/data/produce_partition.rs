@@ -10,6 +10,9 @@ use ottla_storage::batch::{BatchHeader, RecordError};
 use ottla_storage::{AppendError, AppendInfo, AppendOrigin};
 use ottla_wire::TopicKey;
 
+use crate::Ctx;
+use crate::event_counts::InvalidRecords;
+
 pub(super) struct ProducePartition {
     pub topic: TopicKey,
     pub index: i32,
@@ -87,6 +90,30 @@ pub(super) struct Failure {
     pub message: Option<String>,
     /// Leader id and leader epoch, if the request was sent to the wrong broker.
     pub current_leader: Option<(i32, i32)>,
+    /// Set if the batch as a whole is invalid for a reason that has a metric.
+    pub invalid: Option<InvalidRecords>,
+}
+
+impl Failure {
+    /// Adds this failure to the metrics.
+    #[cold]
+    pub fn record(&self, ctx: &Ctx) {
+        let meters = &ctx.node.meters;
+        meters.failures.record_error(ctx.api_key, self.code);
+        if let Some(reason) = self.invalid {
+            meters.events.record_invalid(reason, 1);
+        }
+        let without_key = self
+            .record_errors
+            .iter()
+            .filter(|error| error.is_missing_key())
+            .count();
+        if without_key > 0 {
+            meters
+                .events
+                .record_invalid(InvalidRecords::MissingKey, without_key as u64);
+        }
+    }
 }
 
 impl From<ErrorCode> for Failure {
@@ -97,6 +124,7 @@ impl From<ErrorCode> for Failure {
             record_errors: Vec::new(),
             message: None,
             current_leader: None,
+            invalid: None,
         }
     }
 }

@@ -122,6 +122,7 @@ mod tests {
             }],
             message: Some("refused".into()),
             current_leader: (version >= LEADER_HINT_FROM).then_some((17, 18)),
+            invalid: None,
         };
         let (_node, partition) = TestNode::with_leader();
         let states = [

@@ -123,7 +123,9 @@ fn filter(components: &[ComponentData]) -> Result<Filter<'_>, Problem> {
         filter.insert(kind, name_filter);
     }
     if filter.contains_key("ip") && filter.len() > 1 {
-        return invalid("A filter by ip cannot be combined with one by user or client-id.".to_owned());
+        let message = "Invalid entity filter component combination. IP filter component should not be used with \
+                       user or clientId filter component.";
+        return invalid(message.to_owned());
     }
     Ok(filter)
 }

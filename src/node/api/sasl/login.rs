@@ -52,6 +52,8 @@ pub enum Admission {
     Token,
     /// The frame is not allowed in this state. The string is the reason.
     Never(&'static str),
+    /// The session has ended, and the frame does not start a reauthentication.
+    Expired,
 }
 
 /// Result of a SaslHandshake request.
@@ -88,11 +90,11 @@ impl Login {
             Stage::New if is_handshake || is(ApiKey::ApiVersions) => Admission::Request,
             Stage::New => Admission::Never("request before authentication"),
             Stage::Tokens { are_bare: true, .. } => Admission::Token,
-            Stage::Tokens { .. } if is_handshake || is_token => Admission::Request,
+            Stage::Tokens { .. } if is_handshake || is_token || is(ApiKey::ApiVersions) => Admission::Request,
             Stage::Tokens { .. } => Admission::Never("request during authentication"),
             Stage::LoggedIn => match self.ends {
                 Some(ends) if ends < Instant::now() && !(is_handshake && self.may_renew()) => {
-                    Admission::Never("authentication session expired (connections.max.reauth.ms)")
+                    Admission::Expired
                 }
                 _ => Admission::Request,
             },
@@ -153,9 +155,7 @@ impl Login {
         if let Err(refusal) = &step {
             let reason = refusal.reason();
             node.record_refusal(connection.refused_client(), Cause::Sasl { reason });
-            node.meters
-                .failures
-                .record_failed_login(&connection.listener.name);
+            node.meters.events.record_failed_login(connection);
             self.stage = Stage::Failed;
         }
         step
@@ -208,6 +208,13 @@ impl Login {
                 self.ends = session_ms.and_then(|ms| Instant::now().checked_add(Duration::from_millis(ms)));
                 self.is_by_token = user.is_by_delegation;
                 self.stage = Stage::LoggedIn;
+                node.meters.events.record_login(connection, |counts| {
+                    if is_renewal {
+                        counts.successful_renewals += 1;
+                    } else {
+                        counts.successful += 1;
+                    }
+                });
                 debug!(?connection, mechanism = mechanism.name(), "client authenticated");
                 let session_ms = session_ms.unwrap_or(0);
                 Ok(Step { response, session_ms })

@@ -34,7 +34,7 @@ use uuid::Uuid;
 use self::kerberos_listener::KerberosListener;
 use self::login::{Admission, Login};
 use self::oauth_listener::OauthListener;
-use super::{MaybeReady, Node, Response};
+use super::{Ctx, MaybeReady, Node, Response};
 
 /// SASL configuration of all listeners. Built once, from the configuration file.
 pub struct Logins {
@@ -142,20 +142,53 @@ pub fn admit(
     frame: &Bytes,
 ) -> Option<MaybeReady<Response>> {
     let key = frame.first_chunk().map(|key| i16::from_be_bytes(*key));
+    let close = |reason: &'static str| {
+        let cause = Cause::Sasl {
+            reason: reason.to_owned(),
+        };
+        node.record_refusal(connection.refused_client(), cause);
+        Some(MaybeReady::Now(Response::close(reason)))
+    };
     match connection.state.with(|login: &mut Login| login.admit(key)) {
         Admission::Request => None,
-        Admission::Never(reason) => {
-            let cause = Cause::Sasl {
-                reason: reason.to_owned(),
-            };
-            node.record_refusal(connection.refused_client(), cause);
-            Some(MaybeReady::Now(Response::close(reason)))
+        Admission::Never(reason) => close(reason),
+        Admission::Expired => {
+            node.meters
+                .events
+                .record_login(connection, |counts| counts.expired += 1);
+            close("authentication session expired (connections.max.reauth.ms)")
         }
         Admission::Token => {
             let response = respond_bare(node.clone(), connection.clone(), frame.clone());
             Some(MaybeReady::exclusive(response))
         }
     }
+}
+
+/// Returns whether the client has sent SaslHandshake and has not completed the authentication.
+pub(crate) fn awaits_token(ctx: &Ctx) -> bool {
+    ctx.connection.listener.protocol.has_sasl()
+        && ctx
+            .connection
+            .state
+            .with(|login: &mut Login| login.awaits_token())
+}
+
+/// Ends the authentication with an error response, and closes the connection.
+pub(crate) fn refuse<R: Send + 'static>(
+    ctx: &Ctx,
+    response: R,
+    reason: &'static str,
+) -> MaybeReady<Response<R>> {
+    ctx.node.meters.events.record_failed_login(&ctx.connection);
+    ctx.record_refusal(Cause::Sasl {
+        reason: reason.to_owned(),
+    });
+    let delay = ctx.node.logins.failure_delay;
+    MaybeReady::exclusive(async move {
+        sleep(delay).await;
+        Response::from(response).and_close(reason)
+    })
 }
 
 /// Handles a token without a request header. The response has no header either.

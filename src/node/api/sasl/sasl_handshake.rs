@@ -3,10 +3,8 @@
 //! with a limited session, the request starts a reauthentication.
 
 use kafka_protocol::messages::{SaslHandshakeRequest, SaslHandshakeResponse};
-use ottla_activity::Cause;
 use ottla_base::ErrorCode;
 use ottla_config::SaslMechanism;
-use tokio::time::sleep;
 
 use super::login::{Handshake, Login};
 use crate::conversions::text;
@@ -44,16 +42,5 @@ pub fn handle(ctx: &Ctx, request: SaslHandshakeRequest) -> MaybeReady<Response<S
         ),
         (Handshake::Again, _) => (refusal(ErrorCode::IllegalSaslState), "a second SASL handshake"),
     };
-    ctx.node
-        .meters
-        .failures
-        .record_failed_login(&ctx.connection.listener.name);
-    ctx.record_refusal(Cause::Sasl {
-        reason: reason.to_owned(),
-    });
-    let delay = logins.failure_delay;
-    MaybeReady::exclusive(async move {
-        sleep(delay).await;
-        Response::from(response).and_close(reason)
-    })
+    super::refuse(ctx, response, reason)
 }

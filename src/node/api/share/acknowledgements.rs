@@ -2,8 +2,8 @@
 //!
 //! The acknowledgements of each partition are applied independently, all or none.
 
-use futures::FutureExt;
 use futures::future::{BoxFuture, join_all, ready};
+use futures::{FutureExt, TryFutureExt};
 use ottla_base::{ErrorCode, TopicIdPartition};
 use ottla_metadata::Image;
 use ottla_replica::share::{AcknowledgeError, AcknowledgedBatch, Acknowledgement, ShareSettings};
@@ -90,7 +90,13 @@ impl Acknowledger<'_> {
         let Member { group_id, member_id } = self.member;
         let unknown = AcknowledgeError::Unwritten(ErrorCode::UnknownTopicOrPartition);
         Outcome::Applied(match self.ctx.node.shares.partitions.get(group_id, &id) {
-            Some(share) => share.acknowledge(member_id, &batches, self.settings).boxed(),
+            Some(share) => {
+                let node = self.ctx.node.clone();
+                let applied = share.acknowledge(member_id, &batches, self.settings);
+                applied
+                    .map_ok(move |()| node.meters.events.record_acknowledged(&batches))
+                    .boxed()
+            }
             None => ready(Err(unknown)).boxed(),
         })
     }

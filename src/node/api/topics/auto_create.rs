@@ -1,20 +1,55 @@
 //! Automatic creation of topics: the missing topics of a Metadata request, and the internal topics of streams groups.
 
-use ottla_base::ErrorCode;
+use ottla_base::{ErrorCode, topic_name};
 use ottla_config::{BrokerConfig, Key, Settings, keys};
 use ottla_coordinator_runtime::group_coordinator::internal_topics::InternalTopic;
 use ottla_kraft::controller_client::Client;
 use ottla_metadata::controller::{CreateTopic, CreateTopicsResult, Problem};
+use ottla_tasks::critical;
 use tracing::info;
 
 use crate::Ctx;
+
+/// Maximum number of topics in [`Node::auto_creations`](crate::Node::auto_creations). The controller accepts no more
+/// in one request.
+const IN_FLIGHT_MAX: usize = 10_000;
+
+/// Creates the topics in the background, except those whose creation is already in flight.
+pub fn start(ctx: &Ctx, mut names: Vec<String>) {
+    names.retain(|name| topic_name::problem(name).is_none());
+    if names.is_empty() {
+        return;
+    }
+    let mut in_flight = ctx.node.auto_creations.lock();
+    if in_flight.len() + names.len() > IN_FLIGHT_MAX {
+        drop(in_flight);
+        info!(
+            topics = names.len(),
+            "too many topics to create for Metadata requests"
+        );
+        return;
+    }
+    names.retain(|name| in_flight.insert(name.clone()));
+    drop(in_flight);
+    if names.is_empty() {
+        return;
+    }
+    let ctx = ctx.clone();
+    tokio::spawn(critical("automatic topic creation", async move {
+        create(&ctx, names.clone()).await;
+        let mut in_flight = ctx.node.auto_creations.lock();
+        for name in &names {
+            in_flight.remove(name);
+        }
+    }));
+}
 
 /// Creates the topics. Internal topics get the same partitions, replicas and settings as when a coordinator creates
 /// them, because monitoring tools read them before the first group exists.
 ///
 /// Failures are only logged. As in Apache Kafka, the client gets UNKNOWN_TOPIC_OR_PARTITION and retries, which succeeds
 /// once enough brokers and the controller are available.
-pub async fn create(ctx: &Ctx, names: Vec<String>) {
+async fn create(ctx: &Ctx, names: Vec<String>) {
     let config = &*ctx.node.config;
     let topics = names.into_iter().map(|name| topic(name, config)).collect();
     match create_for_client(ctx, topics).await {

@@ -17,6 +17,7 @@ use kafka_protocol::messages::create_topics_response::{CreatableTopicConfigs, Cr
 use kafka_protocol::messages::{CreateTopicsRequest, TopicName};
 use ottla_base::ErrorCode;
 use ottla_base::ids::METADATA_TOPIC;
+use ottla_config::effective::Origin;
 use ottla_config::{EffectiveConfig, describe};
 use ottla_metadata::controller::{CreateTopic, CreatedTopic, Problem};
 use ottla_wire::{EncodedResponse, encode_results};
@@ -157,14 +158,32 @@ fn configs(topic: &CreateTopic, defaults: &EffectiveConfig) -> Vec<CreatableTopi
         .collect();
     let entries = describe::topic(defaults, &own).into_iter();
     let entries = entries.map(|entry| {
+        let origin = origin(&entry, defaults);
         CreatableTopicConfigs::default()
             .with_name(text(entry.name))
             .with_value(entry.value.map(text))
             .with_read_only(entry.is_read_only)
-            .with_config_source(entry.origin as i8)
+            .with_config_source(origin as i8)
             .with_is_sensitive(entry.is_sensitive)
     });
     entries.collect()
+}
+
+/// Unlike DescribeConfigs, Kafka's controller also reports the fallback keys in its file as the source of a value.
+fn origin(entry: &describe::Entry, defaults: &EffectiveConfig) -> Origin {
+    let fallback_keys: &[&str] = match entry.name.as_str() {
+        "segment.ms" => &["log.roll.hours"],
+        "segment.jitter.ms" => &["log.roll.jitter.hours"],
+        "retention.ms" => &["log.retention.minutes", "log.retention.hours"],
+        "flush.ms" => &["log.flush.scheduler.interval.ms"],
+        _ => &[],
+    };
+    match entry.origin {
+        Origin::Default if fallback_keys.iter().any(|key| defaults.node().is_set(key)) => {
+            Origin::StaticBroker
+        }
+        origin => origin,
+    }
 }
 
 fn failed(name: &TopicName, problem: &Problem) -> CreatableTopicResult {

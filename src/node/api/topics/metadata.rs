@@ -3,9 +3,8 @@
 //! - A null list of topics (an empty one in version 0) selects all topics.
 //! - Topics can be requested by id from version 12 on. Versions 10 and 11 have the field, but Kafka rejects ids in
 //!   them.
-//! - A missing topic is created if the request and `auto.create.topics.enable` allow it. Kafka returns
-//!   UNKNOWN_TOPIC_OR_PARTITION, and the client retries. Here the response waits for the topic, which saves the client
-//!   a round trip and its retry backoff.
+//! - A missing topic is created if the request and `auto.create.topics.enable` allow it. The response does not wait for
+//!   that: it contains UNKNOWN_TOPIC_OR_PARTITION, and the client retries.
 //! - Duplicate topics are returned once.
 //! - When all topics are requested, topics without DESCRIBE permission are left out. When requested by name, they
 //!   return TOPIC_AUTHORIZATION_FAILED, whether they exist or not.
@@ -28,7 +27,7 @@ use ottla_metadata::image::{Partition, Topic};
 use ottla_wire::{EncodedResponse, Response};
 
 use super::auto_create;
-use super::partition_view::view;
+use super::partition_view::{is_reachable, view};
 use crate::authorizer::{Operation, Resource};
 use crate::conversions::{broker_ids, topic_name};
 use crate::cpu_permits::Pool;
@@ -80,27 +79,9 @@ fn respond(ctx: &Ctx, mut request: MetadataRequest) -> MaybeReady<Response<Encod
             ))
         });
     }
-    let hidden = remove_unauthorized(ctx, &mut request);
-    let (missing, errors) = missing_topics(ctx, &request);
-    if missing.is_empty() {
-        return describe(ctx, request, errors, hidden);
-    }
-    let ctx = ctx.clone();
-    MaybeReady::later(async move {
-        auto_create::create(&ctx, missing).await;
-        describe(&ctx, request, errors, hidden).ready().await
-    })
-}
-
-/// Builds and encodes the response. A large one needs a CPU permit: on a reactor thread, it would delay heartbeats and replica fetches.
-fn describe(
-    ctx: &Ctx,
-    request: MetadataRequest,
-    errors: Errors,
-    hidden: Vec<MetadataResponseTopic>,
-) -> MaybeReady<Response<EncodedResponse>> {
+    // A large response needs a CPU permit: on a reactor thread, it would delay heartbeats and replica fetches.
     let is_large = is_large(&ctx.image(), &request);
-    let build = move |ctx: &Ctx| encoded(ctx, response(ctx, &request, &errors, hidden));
+    let build = move |ctx: &Ctx| encoded(ctx, response(ctx, request));
     if !is_large {
         return MaybeReady::Now(build(ctx));
     }
@@ -141,8 +122,11 @@ fn encoded(ctx: &Ctx, response: MetadataResponse) -> Response<EncodedResponse> {
 }
 
 /// Removes the topics that the client may not describe from the request, and returns their error responses.
-fn remove_unauthorized(ctx: &Ctx, request: &mut MetadataRequest) -> Vec<MetadataResponseTopic> {
-    let image = ctx.image();
+fn remove_unauthorized(
+    ctx: &Ctx,
+    image: &Image,
+    request: &mut MetadataRequest,
+) -> Vec<MetadataResponseTopic> {
     let mut hidden = Vec::new();
     let mut is_shown = |requested: &MetadataRequestTopic| {
         let by_id = !requested.topic_id.is_nil();
@@ -184,12 +168,11 @@ fn refused(request: &MetadataRequest, error: ErrorCode) -> MetadataResponse {
 /// Errors of the topics that may not be created, by topic name.
 type Errors = HashMap<String, ErrorCode>;
 
-/// Returns the topics to create before the response, and the errors of topics without CREATE permission.
-fn missing_topics(ctx: &Ctx, request: &MetadataRequest) -> (Vec<String>, Errors) {
+/// Returns the topics to create, and the errors of topics without CREATE permission.
+fn missing_topics(ctx: &Ctx, image: &Image, request: &MetadataRequest) -> (Vec<String>, Errors) {
     if !request.allow_auto_topic_creation || !ctx.node.config.get(keys::AUTO_CREATE_TOPICS_ENABLE) {
         return Default::default();
     }
-    let image = ctx.image();
     let names = request
         .topics
         .iter()
@@ -211,15 +194,13 @@ fn missing_topics(ctx: &Ctx, request: &MetadataRequest) -> (Vec<String>, Errors)
     (missing, refused.collect())
 }
 
-/// `hidden` contains the responses for topics that the client may not describe.
-fn response(
-    ctx: &Ctx,
-    request: &MetadataRequest,
-    errors: &Errors,
-    hidden: Vec<MetadataResponseTopic>,
-) -> MetadataResponse {
+/// Builds the response from one image, so that a topic cannot appear between its authorization and its description.
+fn response(ctx: &Ctx, mut request: MetadataRequest) -> MetadataResponse {
     let image = ctx.image();
-    let brokers = endpoints::listed(ctx, &image, request);
+    let hidden = remove_unauthorized(ctx, &image, &mut request);
+    let (missing, errors) = missing_topics(ctx, &image, &request);
+    auto_create::start(ctx, missing);
+    let brokers = endpoints::listed(ctx, &image, &request);
     let controller_id = endpoints::admin_target(ctx, &brokers);
     let brokers = brokers.into_iter().map(|broker| {
         MetadataResponseBroker::default()
@@ -228,7 +209,7 @@ fn response(
             .with_port(broker.port)
             .with_rack(broker.rack)
     });
-    let mut topics = topics(ctx, &image, request, errors);
+    let mut topics = topics(ctx, &image, &request, &errors);
     topics.extend(hidden);
     let with_cluster_operations =
         request.include_cluster_authorized_operations && (8..=10).contains(&ctx.api_version);
@@ -260,13 +241,7 @@ fn topics(
             .map(|topic| shown(topic))
             .collect();
     };
-    // An id that was unknown when the request was authorized may belong to a topic now.
-    let authorized = |requested: &MetadataRequestTopic| {
-        lookup(image, requested).filter(|topic| {
-            requested.topic_id.is_nil() || ctx.allows(Operation::Describe, Resource::Topic, &topic.name)
-        })
-    };
-    let named = named.iter().map(|requested| match authorized(requested) {
+    let named = named.iter().map(|requested| match lookup(image, requested) {
         Some(topic) => shown(topic),
         None => {
             let response = absent(requested, errors);
@@ -306,13 +281,25 @@ fn found(ctx: &Ctx, image: &Image, topic: &Topic) -> MetadataResponseTopic {
 
 fn partition(ctx: &Ctx, image: &Image, index: i32, partition: &Partition) -> MetadataResponsePartition {
     let view = view(ctx, image, partition);
+    let (mut replicas, mut isr) = (broker_ids(&partition.replicas), broker_ids(&partition.isr));
+    if ctx.api_version == 0 {
+        // Clients of version 0 look up each replica in the list of brokers.
+        for ids in [&mut replicas, &mut isr] {
+            ids.retain(|id| is_reachable(image, id.0, &ctx.connection.listener.name));
+        }
+    }
+    let error = match view.error {
+        ErrorCode::None if replicas.len() < partition.replicas.len() => ErrorCode::ReplicaNotAvailable,
+        ErrorCode::ListenerNotFound if ctx.api_version < 6 => ErrorCode::LeaderNotAvailable,
+        error => error,
+    };
     MetadataResponsePartition::default()
-        .with_error_code(view.error.code())
+        .with_error_code(error.code())
         .with_partition_index(index)
         .with_leader_id(BrokerId(view.leader))
         .with_leader_epoch(partition.leader_epoch)
-        .with_replica_nodes(broker_ids(&partition.replicas))
-        .with_isr_nodes(broker_ids(&partition.isr))
+        .with_replica_nodes(replicas)
+        .with_isr_nodes(isr)
         .with_offline_replicas(broker_ids(&view.offline))
 }
 

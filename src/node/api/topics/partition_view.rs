@@ -36,7 +36,7 @@ fn is_alive(image: &Image, broker: i32) -> bool {
     image.brokers.get(&broker).is_some_and(|broker| !broker.fenced)
 }
 
-fn is_reachable(image: &Image, broker: i32, listener: &str) -> bool {
+pub fn is_reachable(image: &Image, broker: i32, listener: &str) -> bool {
     let broker = image.brokers.get(&broker).filter(|broker| !broker.fenced);
     broker.is_some_and(|broker| broker.endpoints.iter().any(|endpoint| endpoint.name == listener))
 }

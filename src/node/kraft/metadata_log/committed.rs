@@ -85,6 +85,7 @@ impl CommittedMetadata {
         if self.offset() == before {
             return Ok(None);
         }
+        self.log.meters.applied(self.loaded.last_timestamp_ms);
         self.store_committed_end(false);
         Ok(Some(self.loaded.replay.take_delta()))
     }
@@ -93,6 +94,7 @@ impl CommittedMetadata {
     pub fn commit_applied(&mut self, replay: Replay, size_bytes: u64, written_ms: i64) {
         self.loaded.replay = replay;
         self.snapshots.record_commit(size_bytes, written_ms);
+        self.log.meters.applied(written_ms);
         self.store_committed_end(false);
     }
 

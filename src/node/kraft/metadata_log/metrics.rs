@@ -18,6 +18,8 @@ pub struct RaftMetrics {
     pub fetched_records_per_second: f64,
     /// Average time from an append of this leader to its commit; NaN if there was none.
     pub commit_latency_ms: f64,
+    /// Timestamp of the last applied record; 0 if this process has applied none.
+    pub applied_timestamp_ms: i64,
     /// Requests for votes and for the log that this node has sent.
     pub traffic: Traffic,
 }
@@ -34,6 +36,7 @@ struct Rates {
     fetched: WindowedRate,
     commits: WindowedRate,
     commit_ms: WindowedRate,
+    applied_timestamp_ms: i64,
     /// End offset and append time of each batch, oldest first.
     uncommitted: VecDeque<(i64, Instant)>,
 }
@@ -70,6 +73,10 @@ impl RaftMeters {
         }
     }
 
+    pub fn applied(&self, timestamp_ms: i64) {
+        self.rates.lock().applied_timestamp_ms = timestamp_ms;
+    }
+
     pub fn read(&self) -> RaftMetrics {
         let (mut rates, now_ms) = (self.rates.lock(), self.now_ms());
         let per_second = |rate: &mut WindowedRate| rate.per_second(windows(), now_ms);
@@ -77,6 +84,7 @@ impl RaftMeters {
             appended_records_per_second: per_second(&mut rates.appended),
             fetched_records_per_second: per_second(&mut rates.fetched),
             commit_latency_ms: per_second(&mut rates.commit_ms) / per_second(&mut rates.commits),
+            applied_timestamp_ms: rates.applied_timestamp_ms,
             traffic: self.traffic.read(),
         }
     }

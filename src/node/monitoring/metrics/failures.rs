@@ -1,8 +1,10 @@
-//! Metrics of failed requests and logins, of throttling, and of certificates that expire.
+//! Metrics of failed requests, of authentications, of quotas, and of certificates that expire.
 
 use std::collections::BTreeMap;
 
 use ottla_api::Node;
+use ottla_api::event_counts::{InvalidRecords, LoginCounts};
+use ottla_quota::Measured;
 
 use super::Page;
 use super::families::*;
@@ -14,11 +16,15 @@ pub(super) fn write(page: &mut Page, sources: &Sources) {
     for (request, error, count) in failures.errors() {
         samples.with(&[request, error.name()], count);
     }
-    let mut samples = page.family(&FAILED_AUTHENTICATIONS);
-    for listener in &node.config.listeners.all {
-        let count = failures.failed_logins(&listener.name) + (sources.failed_handshakes)(listener);
-        samples.with(&[&listener.name], count);
+    for (family, reason) in [
+        (&INVALID_CHECKSUMS, InvalidRecords::Checksum),
+        (&INVALID_OFFSETS, InvalidRecords::OffsetOrSequence),
+        (&MISSING_KEYS, InvalidRecords::MissingKey),
+    ] {
+        page.one(family, node.meters.events.invalid(reason));
     }
+    authentications(page, sources);
+    quotas(page, node);
     let throttled = failures.throttled();
     let mut samples = page.family(&THROTTLED_REQUESTS);
     for (request, throttled) in &throttled {
@@ -29,6 +35,58 @@ pub(super) fn write(page: &mut Page, sources: &Sources) {
         samples.with(&[request], throttled.time_ms as f64 / 1000.0);
     }
     certificates(page, node);
+}
+
+fn authentications(page: &mut Page, sources: &Sources) {
+    let node = &sources.node;
+    let mut listeners = Vec::new();
+    for listener in &node.config.listeners.all {
+        let mut counts = node.meters.events.logins(&listener.name);
+        counts.failed += (sources.failed_handshakes)(listener);
+        listeners.push((listener.name.as_str(), counts));
+    }
+    type Value = fn(&LoginCounts) -> u64;
+    let families: [(&'static Family, Value); 5] = [
+        (&AUTHENTICATIONS, |counts| counts.successful),
+        (&FAILED_AUTHENTICATIONS, |counts| counts.failed),
+        (&REAUTHENTICATIONS, |counts| counts.successful_renewals),
+        (&FAILED_REAUTHENTICATIONS, |counts| counts.failed_renewals),
+        (&EXPIRED_CONNECTIONS, |counts| counts.expired),
+    ];
+    for (family, value) in families {
+        let mut samples = page.family(family);
+        for (name, counts) in &listeners {
+            samples.with(&[name], value(counts));
+        }
+    }
+    let expired: u64 = listeners.iter().map(|(_, counts)| counts.expired).sum();
+    page.one(&ALL_EXPIRED_CONNECTIONS, expired);
+}
+
+fn quotas(page: &mut Page, node: &Node) {
+    for (measured, rate, throttle_time) in [
+        (
+            Measured::ProducedBytes,
+            &PRODUCE_QUOTA_RATE,
+            &PRODUCE_QUOTA_THROTTLE,
+        ),
+        (Measured::FetchedBytes, &FETCH_QUOTA_RATE, &FETCH_QUOTA_THROTTLE),
+        (
+            Measured::RequestTime,
+            &REQUEST_QUOTA_RATE,
+            &REQUEST_QUOTA_THROTTLE,
+        ),
+    ] {
+        let entities = node.quotas.usage(measured, node.clock.now_ms());
+        let mut samples = page.family(rate);
+        for ((user, client_id), usage) in &entities {
+            samples.with(&[user, client_id], usage.per_second);
+        }
+        let mut samples = page.family(throttle_time);
+        for ((user, client_id), usage) in &entities {
+            samples.with(&[user, client_id], usage.throttle_ms);
+        }
+    }
 }
 
 fn certificates(page: &mut Page, node: &Node) {

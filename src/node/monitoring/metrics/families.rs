@@ -66,6 +66,14 @@ families! {
         "Partitions led by this node with exactly min.insync.replicas in-sync replicas.";
     REASSIGNING Gauge "kafka_server_replicamanager_reassigningpartitions" []
         "Partitions led by this node that are being reassigned.";
+    PRODUCER_IDS Gauge "kafka_server_replicamanager_produceridcount" []
+        "Producer ids in the state of the replicas of this node. Each replica counts.";
+    LATE_TRANSACTIONS Gauge "kafka_server_replicamanager_partitionswithlatetransactionscount" []
+        "Partitions led by this node whose oldest open transaction has been idle for 5 minutes more than transaction.max.timeout.ms.";
+    LEADER_THROTTLED_RATE Gauge "kafka_server_leaderreplication_byte_rate" []
+        "Bytes per second sent for throttled replicas, while leader.replication.throttled.rate is set.";
+    FOLLOWER_THROTTLED_RATE Gauge "kafka_server_followerreplication_byte_rate" []
+        "Bytes per second fetched for throttled replicas, while follower.replication.throttled.rate is set.";
     ISR_SHRINKS Counter "kafka_server_replicamanager_isrshrinks_total" []
         "Replicas removed from the ISR of partitions led by this node.";
     ISR_EXPANDS Counter "kafka_server_replicamanager_isrexpands_total" []
@@ -74,11 +82,19 @@ families! {
         "ISR changes rejected by the controller.";
 
     ACTIVE_CONTROLLERS Gauge "kafka_controller_kafkacontroller_activecontrollercount" []
-        "1 on the active controller, 0 on others. Only controllers serve this and the next seven families.";
+        "1 on the active controller, 0 on others. Only controllers serve the families kafka_controller.";
     OFFLINE_PARTITIONS Gauge "kafka_controller_kafkacontroller_offlinepartitionscount" []
         "Partitions of the cluster without a leader.";
     IMBALANCE Gauge "kafka_controller_kafkacontroller_preferredreplicaimbalancecount" []
         "Partitions of the cluster whose leader is not the preferred replica.";
+    COMMITTED_OFFSET Gauge "kafka_controller_kafkacontroller_lastcommittedrecordoffset" []
+        "Offset of the last metadata record that this controller knows as committed.";
+    APPLIED_OFFSET Gauge "kafka_controller_kafkacontroller_lastappliedrecordoffset" []
+        "Offset of the last metadata record that this controller has applied.";
+    APPLIED_TIMESTAMP Gauge "kafka_controller_kafkacontroller_lastappliedrecordtimestamp" []
+        "Timestamp of that record in milliseconds since 1970.";
+    APPLIED_LAG Gauge "kafka_controller_kafkacontroller_lastappliedrecordlagms" []
+        "Milliseconds since that timestamp.";
     GLOBAL_TOPICS Gauge "kafka_controller_kafkacontroller_globaltopiccount" []
         "Topics of the cluster.";
     GLOBAL_PARTITIONS Gauge "kafka_controller_kafkacontroller_globalpartitioncount" []
@@ -138,6 +154,8 @@ families! {
         "Open connections.";
     BROKER_STATE Gauge "kafka_server_kafkaserver_brokerstate" []
         "3 while the broker runs, 6 during a controlled shutdown.";
+    CLUSTER_ID Gauge "kafka_server_kafkaserver_clusterid" ["clusterid"]
+        "Id of the cluster; always 1.";
     DISK_READ Counter "kafka_server_kafkaserver_linux_disk_read_bytes" []
         "Bytes read from disks by the process.";
     DISK_WRITTEN Counter "kafka_server_kafkaserver_linux_disk_write_bytes" []
@@ -243,10 +261,14 @@ families! {
         "Groups coordinated by this node.";
     CLASSIC_GROUPS Gauge "kafka_server_group_coordinator_metrics_classic_group_count" ["state"]
         "Classic groups coordinated by this node.";
+    COORDINATOR_PARTITIONS Gauge "kafka_server_group_coordinator_metrics_num_partitions" ["state"]
+        "Partitions of the offsets topic led by this node that are active, loading or failed.";
     OFFSET_COUNT Gauge "kafka_server_group_coordinator_metrics_offset_count" []
         "Committed offsets of the groups coordinated by this node.";
     GROUPS_LEFT_OUT Gauge "ottla_consumergroups_left_out" []
         "Groups omitted from the output after 100,000 committed offsets.";
+    ACKNOWLEDGEMENTS Counter "kafka_server_sharegroupmetrics_recordacknowledgements_total" ["ackType"]
+        "Records that members of share groups have acknowledged with Accept, Release, Reject or Renew.";
     DEAD_LETTER_RECORDS Counter "kafka_server_sharegroupmetrics_deadletterqueuerecordcount_count" ["group"]
         "Records that this node has written to the dead-letter queue of a share group.";
     DEAD_LETTER_REQUESTS Counter "kafka_server_sharegroupmetrics_deadletterqueuetotalproducerequests_total" ["group"]
@@ -295,6 +317,34 @@ families! {
         "Error codes in responses, other than NONE. Each partition or group of a response counts. ShareFetch responses with records do not count.";
     FAILED_AUTHENTICATIONS Counter "kafka_server_socket_server_metrics_failed_authentication_total" ["listener"]
         "Failed SASL authentications and TLS handshakes.";
+    AUTHENTICATIONS Counter "kafka_server_socket_server_metrics_successful_authentication_total" ["listener"]
+        "Successful SASL authentications. Kafka also counts connections without SASL.";
+    REAUTHENTICATIONS Counter "kafka_server_socket_server_metrics_successful_reauthentication_total" ["listener"]
+        "Successful SASL reauthentications.";
+    FAILED_REAUTHENTICATIONS Counter "kafka_server_socket_server_metrics_failed_reauthentication_total" ["listener"]
+        "Failed SASL reauthentications.";
+    EXPIRED_CONNECTIONS Counter "kafka_server_socket_server_metrics_expired_connections_killed_count" ["listener"]
+        "Connections that were closed because of a request after the end of their SASL session.";
+    ALL_EXPIRED_CONNECTIONS Gauge "kafka_network_socketserver_expiredconnectionskilledcount" []
+        "Sum of the expired connections of all listeners.";
+    INVALID_CHECKSUMS Counter "kafka_server_brokertopicmetrics_invalidmessagecrcrecords_total" []
+        "Produced batches with a wrong checksum.";
+    INVALID_OFFSETS Counter "kafka_server_brokertopicmetrics_invalidoffsetorsequencerecords_total" []
+        "Produced batches with invalid offsets or a negative sequence number, and control batches of clients.";
+    MISSING_KEYS Counter "kafka_server_brokertopicmetrics_nokeycompactedtopicrecords_total" []
+        "Records without a key that a compacted topic has rejected.";
+    PRODUCE_QUOTA_RATE Gauge "kafka_server_produce_byte_rate" ["user" "client_id"]
+        "Produced bytes per second. This and the next five families cover the quota windows, for active clients with such a quota.";
+    PRODUCE_QUOTA_THROTTLE Gauge "kafka_server_produce_throttle_time" ["user" "client_id"]
+        "Average throttle time in milliseconds because of producer_byte_rate; NaN without throttling.";
+    FETCH_QUOTA_RATE Gauge "kafka_server_fetch_byte_rate" ["user" "client_id"]
+        "Fetched bytes per second.";
+    FETCH_QUOTA_THROTTLE Gauge "kafka_server_fetch_throttle_time" ["user" "client_id"]
+        "Average throttle time in milliseconds because of consumer_byte_rate; NaN without throttling.";
+    REQUEST_QUOTA_RATE Gauge "kafka_server_request_request_time" ["user" "client_id"]
+        "Time spent on requests, in percent of one thread.";
+    REQUEST_QUOTA_THROTTLE Gauge "kafka_server_request_throttle_time" ["user" "client_id"]
+        "Average throttle time in milliseconds because of request_percentage; NaN without throttling.";
     THROTTLED_REQUESTS Counter "ottla_throttled_requests_total" ["request"]
         "Requests after which the client was throttled, because it exceeded a quota.";
     THROTTLE_TIME Counter "ottla_throttle_time_seconds_total" ["request"]

@@ -29,6 +29,10 @@ pub(super) fn write(page: &mut Page, node: &Node, coordinated: &Coordinated) {
     page.one(&GROUPS, groups.len() + coordinated.left_out);
     page.one(&GROUPS_LEFT_OUT, coordinated.left_out);
     page.one(&OFFSET_COUNT, coordinated.offset_count);
+    let mut partitions = page.family(&COORDINATOR_PARTITIONS);
+    for state in ["active", "loading", "failed"] {
+        partitions.with(&[state], coordinated.partitions.get(state).copied().unwrap_or(0));
+    }
     let mut classic = page.family(&CLASSIC_GROUPS);
     for state in CLASSIC_STATES {
         classic.with(

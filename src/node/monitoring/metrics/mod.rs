@@ -2,10 +2,9 @@
 //! that existing dashboards and alerts continue to work. `docs/operating/metrics.md` contains the table.
 //!
 //! Nearly all values are calculated during the scrape, from offsets, logs and the cluster metadata. Request handling
-//! only updates a few counters. A scrape takes no lock that would delay requests.
+//! only updates a few counters. A scrape holds locks of requests only briefly.
 
 mod balancer;
-mod dead_letters;
 mod disks;
 mod endpoint;
 mod failures;
@@ -19,6 +18,7 @@ mod process;
 mod remote;
 mod request_handler_idle;
 mod server;
+mod share_groups;
 mod sources;
 
 use std::sync::Arc;
@@ -91,7 +91,7 @@ impl Scraper {
             if let Some(groups) = &groups {
                 groups::write(&mut page, &sources.node, groups);
             }
-            dead_letters::write(&mut page, &sources.node);
+            share_groups::write(&mut page, &sources.node);
             balancer::write(&mut page, &sources.node);
             remote::write(&mut page, &sources.node);
             principals::write(&mut page, &sources.node, options.client_ids);

@@ -18,7 +18,7 @@ pub enum Names {
 }
 
 /// Families whose MBeans are meters with names that end in `PerSec`. Only the default rules remove that suffix.
-static METERS: [&Family; 15] = [
+static METERS: [&Family; 19] = [
     &MESSAGES_IN,
     &BYTES_IN,
     &BYTES_OUT,
@@ -34,6 +34,10 @@ static METERS: [&Family; 15] = [
     &UNCLEAN_ELECTIONS,
     &REQUESTS,
     &REQUEST_ERRORS,
+    &INVALID_CHECKSUMS,
+    &INVALID_OFFSETS,
+    &MISSING_KEYS,
+    &ACKNOWLEDGEMENTS,
 ];
 
 impl Names {

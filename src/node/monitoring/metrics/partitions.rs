@@ -3,9 +3,11 @@
 use std::collections::BTreeMap;
 use std::fmt::Display;
 use std::sync::Arc;
+use std::time::{Duration, Instant};
 
 use ottla_api::Node;
 use ottla_api::data::{Partition, TrafficCounts};
+use ottla_config::{Settings, keys};
 use ottla_metadata::Image;
 use ottla_metadata::image::Partition as State;
 
@@ -100,6 +102,10 @@ pub(super) fn write(page: &mut Page, node: &Node) {
     let (partitions, deleted) = PartitionMetrics::of_all(node);
     traffic(page, &partitions, deleted);
     counts(page, node, &partitions);
+    producers(page, node);
+    let (sent, fetched) = node.replicas.throttled_rates();
+    page.one(&LEADER_THROTTLED_RATE, sent);
+    page.one(&FOLLOWER_THROTTLED_RATE, fetched);
     let rows: Vec<(String, PartitionMetrics)> = partitions
         .into_iter()
         .map(|row| (LOG_SIZE.labels(&[&row.topic, &row.index.to_string()]), row))
@@ -107,6 +113,26 @@ pub(super) fn write(page: &mut Page, node: &Node) {
     replicas(page, &rows);
     led(page, &rows);
     topics(page, &node.image.load(), node.config.node_id);
+}
+
+/// Writes the metrics of the producer states. Omits replicas whose append lock is held for long, as on a stalled disk.
+fn producers(page: &mut Page, node: &Node) {
+    const LATE_MARGIN_MS: i64 = 300_000;
+    const LOCK_WAITS_MAX: Duration = Duration::from_millis(200);
+    let timeout_ms = i64::from(node.config.get(keys::TRANSACTION_MAX_TIMEOUT_MS));
+    let late_ms = 1..node.clock.now_ms() - timeout_ms - LATE_MARGIN_MS;
+    let (started, mut ids, mut late) = (Instant::now(), 0, 0);
+    for partition in node.replicas.all() {
+        let wait = LOCK_WAITS_MAX.saturating_sub(started.elapsed());
+        let read = partition.log().try_read_producers(wait, |state| {
+            (state.count(), state.oldest_transaction_timestamp_ms())
+        });
+        let (count, oldest_ms) = read.unwrap_or_default();
+        ids += count;
+        late += usize::from(oldest_ms.is_some_and(|at_ms| late_ms.contains(&at_ms)) && partition.is_leader());
+    }
+    page.one(&PRODUCER_IDS, ids);
+    page.one(&LATE_TRANSACTIONS, late);
 }
 
 /// Writes the traffic of each topic and the total. The total does not decrease when a topic is deleted.

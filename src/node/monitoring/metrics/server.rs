@@ -51,6 +51,7 @@ pub(super) fn write(page: &mut Page, sources: &Sources, idle_share: f64) {
     if let Some(cleaner) = &sources.cleaner {
         self::cleaner(page, &cleaner());
     }
+    page.family(&CLUSTER_ID).with(&[&node.cluster_id], 1);
     page.family(&BUILD).with(&[env!("CARGO_PKG_VERSION")], 1);
 }
 
@@ -144,8 +145,13 @@ fn cluster(page: &mut Page, node: &Node) {
 fn controller(page: &mut Page, node: &Node) {
     let (image, id) = (node.image.load(), node.config.node_id);
     let partitions = || image.topics.iter().flat_map(|topic| topic.partitions.values());
-    let is_active = node.controller.quorum().leader_id == id;
-    page.one(&ACTIVE_CONTROLLERS, u8::from(is_active));
+    let quorum = node.controller.quorum();
+    page.one(&ACTIVE_CONTROLLERS, u8::from(quorum.leader_id == id));
+    page.one(&COMMITTED_OFFSET, image.offset.max(quorum.high_watermark - 1));
+    page.one(&APPLIED_OFFSET, image.offset);
+    let applied_ms = quorum.metrics.applied_timestamp_ms;
+    page.one(&APPLIED_TIMESTAMP, applied_ms);
+    page.one(&APPLIED_LAG, node.clock.now_ms().saturating_sub(applied_ms));
     let leaderless = partitions().filter(|state| state.leader == NO_LEADER);
     page.one(&OFFLINE_PARTITIONS, leaderless.count());
     let elsewhere = partitions().filter(|state| state.replicas.first() != Some(&state.leader));

@@ -74,9 +74,12 @@ impl ReplicaManager {
             return Err(MoveError::NameTooLong);
         }
         let _one_at_a_time = self.changes.lock();
-        let Some(partition) = self.by_name(&name.topic, name.partition) else {
-            self.dirs.set_preferred_dir(name, dir);
-            return Err(MoveError::NotHosted);
+        let partition = match self.find_by_name(&name.topic, name.partition) {
+            Err(ReplicaError::NotLeader) => {
+                self.dirs.set_preferred_dir(name, dir);
+                return Err(MoveError::NotHosted);
+            }
+            found => found?,
         };
         let current = partition.log();
         if let Some(other) = self.dirs.future_log(name) {

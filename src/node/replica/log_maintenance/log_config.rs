@@ -36,7 +36,9 @@ pub fn log_config(broker: &EffectiveConfig, image: &Image, topic: &str) -> LogCo
         if applies { topic.get(key) } else { -1 }
     };
     LogConfig {
-        segment_bytes: topic.get(keys::topic::SEGMENT_BYTES),
+        segment_bytes: topic
+            .get(keys::topic::INTERNAL_SEGMENT_BYTES)
+            .unwrap_or_else(|| topic.get(keys::topic::SEGMENT_BYTES)),
         segment_ms: topic.get(keys::topic::SEGMENT_MS),
         segment_jitter_ms: topic.get(keys::topic::SEGMENT_JITTER_MS),
         segment_index_bytes: topic.get(keys::topic::SEGMENT_INDEX_BYTES),

@@ -206,8 +206,12 @@ impl ReplicaManager {
     }
 
     pub fn by_name(&self, topic: &str, partition: i32) -> Option<Arc<Partition>> {
-        let topic_id = *self.hosted.read().ids.get(topic)?;
-        self.get(&TopicIdPartition { topic_id, partition })
+        self.find_by_name(topic, partition).ok()
+    }
+
+    pub(crate) fn find_by_name(&self, topic: &str, partition: i32) -> Result<Arc<Partition>, ReplicaError> {
+        let topic_id = *self.hosted.read().ids.get(topic).ok_or(ReplicaError::NotLeader)?;
+        self.find(&TopicIdPartition { topic_id, partition })
     }
 
     /// Returns the partition, or the reason why this node cannot serve it although it exists in the cluster.
@@ -245,6 +249,15 @@ impl ReplicaManager {
     pub fn all_and_deleted(&self) -> (Vec<Arc<Partition>>, TrafficCounts) {
         let deleted = self.deleted.lock();
         (self.all(), *deleted)
+    }
+
+    /// Returns the bytes per second of throttled replicas: those sent as the leader, and those fetched as a follower.
+    pub fn throttled_rates(&self) -> (f64, f64) {
+        let throttles = &self.cluster.throttles;
+        (
+            throttles.sent.bytes_per_second(),
+            throttles.fetched.bytes_per_second(),
+        )
     }
 
     pub fn isr_counts(&self) -> &IsrCounts {

@@ -100,6 +100,8 @@ pub struct RemoteStats {
     /// The segments whose deletion has started.
     pub delete_lag_bytes: u64,
     pub delete_lag_segments: u64,
+    /// The tiered end of the log when it last had remote records. Remains after their deletion, also on followers.
+    pub copied_end: i64,
     /// The last error, while the task of the partition fails repeatedly.
     pub error: Option<String>,
     /// The error and the time of the last download that has failed repeatedly.

@@ -10,6 +10,7 @@ use std::time::Duration;
 use ottla_config::{Key, Settings, keys};
 use ottla_metadata::Image;
 use ottla_metadata::image::ConfigResource;
+use ottla_quota::{WindowedRate, Windows};
 use parking_lot::Mutex;
 use tokio::time::Instant;
 
@@ -24,6 +25,13 @@ struct Memory {
 }
 
 impl Memory {
+    fn windows(self) -> Windows {
+        Windows::new(
+            (self.delay_max_s / self.burst_max_s) as i32,
+            self.burst_max_s as i32,
+        )
+    }
+
     fn of(config: &impl Settings, windows_key: Key<i32>, window_seconds_key: Key<i32>) -> Self {
         let burst_max_s = f64::from(config.get(window_seconds_key));
         Self {
@@ -78,6 +86,9 @@ struct Budget {
     /// Bytes that may be transferred now. Negative if the limit was exceeded.
     left: f64,
     at: Instant,
+    /// Transferred bytes, for the metrics. Its times are relative to `created`.
+    rate: WindowedRate,
+    created: Instant,
 }
 
 impl Throttle {
@@ -89,11 +100,17 @@ impl Throttle {
             budget.refill();
             budget.left
         });
+        let (rate, created) = match budget.take() {
+            Some(old) => (old.rate, old.created),
+            None => (WindowedRate::default(), Instant::now()),
+        };
         *budget = (limit != i64::MAX).then(|| Budget {
             limit,
             memory,
             left,
             at: Instant::now(),
+            rate,
+            created,
         });
     }
 
@@ -102,8 +119,18 @@ impl Throttle {
         if let Some(budget) = &mut *self.0.lock() {
             budget.refill();
             budget.left -= bytes as f64;
+            let now_ms = budget.age_ms();
+            budget.rate.record(budget.memory.windows(), bytes as f64, now_ms);
             budget.limit_left();
         }
+    }
+
+    /// Returns the rate of the throttled replicas, or 0 if there is no limit.
+    pub fn bytes_per_second(&self) -> f64 {
+        self.0.lock().as_mut().map_or(0.0, |budget| {
+            let now_ms = budget.age_ms();
+            budget.rate.per_second(budget.memory.windows(), now_ms)
+        })
     }
 
     /// Returns the time until which transfers must pause, or `None` if they are permitted now.
@@ -119,6 +146,10 @@ impl Budget {
     /// Returns the number of bytes for a duration in seconds. A limit of 0 is treated as 1 byte per second.
     fn bytes_for(&self, seconds: f64) -> f64 {
         self.limit.max(1) as f64 * seconds
+    }
+
+    fn age_ms(&self) -> i64 {
+        i64::try_from(self.created.elapsed().as_millis()).unwrap_or(i64::MAX)
     }
 
     fn refill(&mut self) {
@@ -204,6 +235,7 @@ mod tests {
             moved += 300;
         }
         assert!((60_000..61_000).contains(&moved), "{moved}");
+        assert!((900.0..1100.0).contains(&throttle.bytes_per_second()));
 
         throttle.record(1 << 30);
         let held_back = throttle.closed_until().unwrap() - Instant::now();

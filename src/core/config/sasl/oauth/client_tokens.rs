@@ -22,6 +22,13 @@ pub struct OauthClientSettings {
     pub extensions: Vec<(String, String)>,
 }
 
+impl OauthClientSettings {
+    /// Returns whether the tokens name no principal, so that all nodes reject them.
+    pub fn lacks_identity(&self) -> bool {
+        matches!(&self.source, TokenSource::Unsigned { claims, .. } if claims.is_empty())
+    }
+}
+
 /// Source of tokens. The type does not implement `Debug`, because it contains secrets.
 #[derive(Clone, PartialEq)]
 pub enum TokenSource {
@@ -69,6 +76,17 @@ impl Reader<'_> {
             SettingError::new(&key, why)
         })?;
         match self.handler(HANDLER) {
+            // Kafka starts with such a module, which suffices for the only broker of a cluster. A combined node also starts
+            // after an error, and then refuses other brokers.
+            None if options.is_empty() && !self.listener.is_controller && !self.config.is_controller => {
+                Ok(OauthClientSettings {
+                    source: TokenSource::Unsigned {
+                        claims: Vec::new(),
+                        lifetime_s: 0,
+                    },
+                    extensions: Vec::new(),
+                })
+            }
             None => Ok(OauthClientSettings {
                 source: unsigned_source(&key, &options)?,
                 extensions: extensions(&key, &options, "unsecuredLoginExtension_")?,

@@ -1,11 +1,21 @@
-//! Metrics of the dead-letter queues of share groups.
+//! Metrics of the acknowledgements and the dead-letter queues of share groups.
 
 use ottla_api::Node;
+use ottla_replica::share::Acknowledgement;
 
 use super::Page;
 use super::families::*;
 
 pub(super) fn write(page: &mut Page, node: &Node) {
+    let mut samples = page.family(&ACKNOWLEDGEMENTS);
+    for (name, acknowledgement) in [
+        ("Accept", Acknowledgement::Accept),
+        ("Release", Acknowledgement::Release),
+        ("Reject", Acknowledgement::Reject),
+        ("Renew", Acknowledgement::Renew),
+    ] {
+        samples.with(&[name], node.meters.events.acknowledged(acknowledgement));
+    }
     let groups = node.dead_letters.counts();
     let values = groups.values().map(|counts| {
         [
