@@ -1,0 +1,65 @@
+package upstream;
+
+import java.io.IOException;
+import java.io.UncheckedIOException;
+import java.net.Socket;
+import java.util.LinkedHashMap;
+import java.util.List;
+import java.util.Map;
+import java.util.OptionalDouble;
+import java.util.Set;
+import java.util.regex.Pattern;
+import org.apache.kafka.common.utils.Utils;
+
+/** Reads the Prometheus metrics of a node. */
+final class NodeMetrics {
+    /** These tests compare the list of a broker's configs, which would include the metrics listener. */
+    private static final Set<String> TESTS_WITHOUT_METRICS = Set.of("testDescribeAndAlterConfigs");
+    private static final Pattern LABEL = Pattern.compile("(\\w+)=\"((?:[^\"\\\\]|\\\\.)*)\"");
+
+    private final Node node;
+    private final int port = Listeners.freePort();
+
+    record Sample(String name, Map<String, String> labels, double value) {
+        static Sample parse(String line) {
+            Map<String, String> labels = new LinkedHashMap<>();
+            LABEL.matcher(line).results().forEach(label -> labels.put(label.group(1), label.group(2).translateEscapes()));
+            return new Sample(line.split("[{ ]", 2)[0], labels, Double.parseDouble(line.substring(line.lastIndexOf(' ') + 1)));
+        }
+    }
+
+    NodeMetrics(Node node) {
+        this.node = node;
+    }
+
+    void configure(Map<String, String> settings) {
+        if (!TESTS_WITHOUT_METRICS.contains(CurrentTest.method())) {
+            settings.put("ottla.metrics.listeners", "127.0.0.1:" + port);
+        }
+    }
+
+    /** The sum of the series with this name and at least these labels. Empty if there is none. */
+    OptionalDouble sum(String name, Map<String, String> labels) {
+        return scrape(name).stream().filter(sample -> sample.name().equals(name) && sample.labels().entrySet().containsAll(labels.entrySet()))
+            .mapToDouble(Sample::value).reduce(Double::sum);
+    }
+
+    /** Returns -1 if there is no such series. */
+    long value(String name, Map<String, String> labels) {
+        return (long) sum(name, labels).orElse(-1);
+    }
+
+    /** A stopped node has no samples. */
+    List<Sample> scrape(String prefix) {
+        if (!node.isAlive()) {
+            return List.of();
+        }
+        try (Socket socket = new Socket("127.0.0.1", port)) {
+            socket.setSoTimeout(20_000);
+            socket.getOutputStream().write(Utils.utf8("GET /metrics HTTP/1.0\r\nHost: localhost\r\n\r\n"));
+            return Utils.utf8(socket.getInputStream().readAllBytes()).lines().filter(line -> line.startsWith(prefix)).map(Sample::parse).toList();
+        } catch (IOException error) {
+            throw new UncheckedIOException("Failed to read the metrics of node " + node.id, error);
+        }
+    }
+}

@@ -1,0 +1,34 @@
+package upstream;
+
+import java.util.Optional;
+import org.apache.kafka.common.TopicPartition;
+import org.apache.kafka.metadata.LeaderAndIsr;
+
+/** The replicas of a broker: leaders and ISRs from its metadata, and logs from its directories. */
+record ReplicaManagerView(BrokerView broker) implements View {
+    public int localBrokerId() { return broker.node.id; }
+    public Object metadataCache() { return broker.metadataCache(); }
+    public View logManager() { return broker.logManager(); }
+    public Optional<LogView> getLog(TopicPartition partition) { return broker.logManager().getLog(partition); }
+    public Optional<LogView> localLog(TopicPartition partition) { return getLog(partition); }
+    public View localLogOrException(TopicPartition partition) { return getLog(partition).orElseThrow(); }
+    public View getPartitionOrException(TopicPartition partition) { return onlinePartition(partition).orElseThrow(); }
+
+    public Optional<View> onlinePartition(TopicPartition partition) {
+        return getLog(partition).filter(log -> broker.node.metadata.cache().contains(partition)).map(log -> new Partition(broker, partition));
+    }
+
+    record Partition(BrokerView broker, TopicPartition partition) implements View {
+        public Optional<LogView> log() { return broker.logManager().getLog(partition); }
+        public View localLogOrException() { return log().orElseThrow(); }
+        public Optional<Integer> leaderReplicaIdOpt() { return state().map(LeaderAndIsr::leader); }
+        public Optional<Integer> leaderIdIfLocal() { return leaderReplicaIdOpt().filter(leader -> leader == broker.node.id && !broker.isShutdown()); }
+        public boolean isLeader() { return leaderIdIfLocal().isPresent(); }
+        public Optional<LogView> leaderLogIfLocal() { return log().filter(log -> isLeader()); }
+        public int getLeaderEpoch() { return state().orElseThrow().leaderEpoch(); }
+
+        private Optional<LeaderAndIsr> state() {
+            return broker.node.metadata.cache().getLeaderAndIsr(partition.topic(), partition.partition());
+        }
+    }
+}
