@@ -7,6 +7,7 @@ import java.util.Map;
 import java.util.stream.IntStream;
 import org.apache.kafka.clients.consumer.Consumer;
 import org.apache.kafka.clients.producer.ProducerRecord;
+import org.apache.kafka.common.TopicPartition;
 import org.springframework.context.annotation.AnnotationConfigApplicationContext;
 import org.springframework.kafka.config.KafkaListenerEndpointRegistry;
 import org.springframework.kafka.core.ConsumerFactory;
@@ -73,7 +74,8 @@ public final class SpringApp {
         Check.equal("taken back", takenBack(), "what the sender threw");
         List<String> receipts = new ArrayList<>();
         try (Consumer<String, String> consumer = consumers.createConsumer(SpringConfig.topic("reader"), null)) {
-            consumer.subscribe(List.of(SpringConfig.topic("receipts")));
+            // A member of a group rebalances when it loses its only broker, and then repeats the records after its last commit.
+            consumer.assign(IntStream.range(0, 3).mapToObj(partition -> new TopicPartition(SpringConfig.topic("receipts"), partition)).toList());
             // Each order has its own transaction, and the broker restarts meanwhile, so this takes long.
             Check.eventually(Check.WAIT.multipliedBy(4), ORDERS + " receipts", () -> {
                 consumer.poll(Duration.ofMillis(100)).forEach(record -> receipts.add(record.value()));
