@@ -78,18 +78,23 @@ build:
 compat *arguments:
     compat/run "$@"
 
-# Run the compat checks of CI with the debug build: the common clients, scenarios of each area, and the console in a browser.
+# Run the compat checks of CI with the debug build: the common clients, scenarios of each area, the console, and some of Apache Kafka's tests.
 compat-ci $OTTLA_BIN="target/debug/ottla":
     cargo build --workspace --bin ottla --bin ottla-checker
     compat/run -m "ci and not alone" -n 4 --junitxml="$PWD/target/ci/compat.xml"
     OTTLA_TOOLS="$OTTLA_BIN" compat/run -m "ci and ottla_tools" -n 4 --junitxml="$PWD/target/ci/tools.xml"
     CONSOLE_RECORDS=10000 compat/run -m "ci and alone" --junitxml="$PWD/target/ci/browser.xml"
+    compat/upstream/run --ci -n 4 --out target/ci/upstream
 
 # Run all compat checks, except those that need Docker or programs from outside the package registries.
 compat-full: build
     compat/run -m "not (alone or containers or outside)" -n 4
     compat/run -m "alone and not (containers or outside)"
     OTTLA_TOOLS="$PWD/target/release/ottla" compat/run -m "ottla_tools and not alone" -n 4
+
+# Run Apache Kafka's own integration tests against Ottla. The arguments are those of compat/upstream/run, such as a pattern.
+upstream *arguments:
+    compat/upstream/run "$@"
 
 # Build and test the container images and the packages.
 containers:
@@ -149,4 +154,4 @@ publish path:
     packaging/publish "$1"
 
 # Run everything except the audit. This takes hours and needs root.
-full: check test test-other-members count compat-full containers bench-smoke fuzz
+full: check test test-other-members count compat-full upstream containers bench-smoke fuzz

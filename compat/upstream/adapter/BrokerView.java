@@ -1,5 +1,6 @@
 package upstream;
 
+import java.io.IOException;
 import java.lang.reflect.InvocationHandler;
 import java.time.Duration;
 import java.util.Map;
@@ -51,6 +52,12 @@ public final class BrokerView extends ServerView {
         return node.objectStore.map(store -> new View() {
             public Object storageManager() { return store.plugin(); }
         });
+    }
+
+    public View logDirFailureChannel() {
+        return new View() {
+            public void maybeAddOfflineLogDir(String dir, String message, IOException cause) throws IOException { logManager().fail(dir); }
+        };
     }
 
     public View lifecycleManager() {

@@ -1,10 +1,17 @@
 package upstream;
 
 import java.io.File;
+import java.io.IOException;
+import java.io.UncheckedIOException;
+import java.nio.file.Files;
+import java.nio.file.Path;
 import java.util.List;
 import java.util.Optional;
 import java.util.regex.Pattern;
 import org.apache.kafka.common.TopicPartition;
+import org.apache.kafka.common.message.DescribeLogDirsRequestData;
+import org.apache.kafka.common.message.DescribeLogDirsResponseData;
+import org.apache.kafka.storage.internals.log.LogConfig;
 
 /** The log directories of a broker. */
 record LogManagerView(BrokerView broker) implements View {
@@ -16,13 +23,30 @@ record LogManagerView(BrokerView broker) implements View {
         return liveLogDirs().stream().flatMap(dir -> LogView.files(dir, name)).findFirst().map(dir -> new LogView(broker, partition, dir));
     }
 
+    public LogConfig currentDefaultConfig() {
+        return new LogConfig(broker.config().extractLogConfigMap());
+    }
+
+    public boolean isLogDirOnline(String dir) {
+        try {
+            var response = (DescribeLogDirsResponseData) broker.node.listeners.call(new DescribeLogDirsRequestData(), 4);
+            return response.results().stream().anyMatch(result -> result.logDir().equals(dir) && result.errorCode() == 0);
+        } catch (IOException error) {
+            throw new UncheckedIOException(error);
+        }
+    }
+
+    /** Replaces a log directory with a file, and waits until the broker has taken it offline. */
+    void fail(String dir) throws IOException {
+        Files.move(Path.of(dir), Path.of(dir + ".failed"));
+        Files.createFile(Path.of(dir));
+        broker.node.await("the failure of " + dir, () -> !isLogDirOnline(dir));
+    }
+
     public View cleaner() {
         return new View() {
             public boolean awaitCleaned(TopicPartition partition, long offset, long maxWaitMs) {
-                File checkpoint = new File(getLog(partition).orElseThrow().parentDir(), "cleaner-offset-checkpoint");
-                String prefix = partition.topic() + " " + partition.partition() + " ";
-                broker.node.await("the log cleaner", () -> LogView.checkpointEntries(checkpoint)
-                    .anyMatch(entry -> entry.startsWith(prefix) && Long.parseLong(entry.substring(prefix.length())) >= offset));
+                broker.node.await("the log cleaner", () -> getLog(partition).orElseThrow().checkpoint("cleaner-offset-checkpoint") >= offset);
                 return true;
             }
         };

@@ -12,9 +12,12 @@ import org.apache.kafka.common.TopicPartition;
 import org.apache.kafka.common.config.ConfigResource;
 import org.apache.kafka.common.record.internal.FileRecords;
 import org.apache.kafka.common.record.internal.RecordBatch;
+import org.apache.kafka.storage.internals.checkpoint.PartitionMetadataFile;
 import org.apache.kafka.storage.internals.log.EpochEntry;
+import org.apache.kafka.storage.internals.log.FetchDataInfo;
 import org.apache.kafka.storage.internals.log.LogConfig;
 import org.apache.kafka.storage.internals.log.LogFileUtils;
+import org.apache.kafka.storage.internals.log.LogOffsetMetadata;
 
 /** The log of a replica: offsets from the metrics, segments from the disk, and the configuration from the metadata. */
 record LogView(BrokerView broker, TopicPartition topicPartition, File dir) implements View {
@@ -33,19 +36,14 @@ record LogView(BrokerView broker, TopicPartition topicPartition, File dir) imple
         return LogConfig.fromProps(broker.config().extractLogConfigMap(), broker.node.metadata.config(ConfigResource.Type.TOPIC, topicPartition.topic()));
     }
 
+    /** Only leaders have a metric, so the value of a follower is that of its last checkpoint. */
     public long highWatermark() {
         long offset = metric("kafka_topic_partition_current_offset");
-        if (offset < 0) {
-            throw CurrentTest.unsupported("UnifiedLog.highWatermark of a follower");
-        }
-        return offset;
+        return offset >= 0 ? offset : checkpoint("replication-offset-checkpoint");
     }
 
     /** Restarts the broker with an empty segment at the end of the log. */
     public View roll() throws IOException {
-        if (!dir.isDirectory()) {
-            throw CurrentTest.unsupported("UnifiedLog.roll in a failed directory");
-        }
         broker.shutdown();
         Segment last = (Segment) activeSegment();
         try (FileRecords records = last.log()) {
@@ -53,6 +51,10 @@ record LogView(BrokerView broker, TopicPartition topicPartition, File dir) imple
         }
         broker.startup();
         return activeSegment();
+    }
+
+    public Optional<PartitionMetadataFile> partitionMetadataFile() {
+        return Optional.of(PartitionMetadataFile.newFile(dir)).filter(File::exists).map(file -> new PartitionMetadataFile(file, null));
     }
 
     public View leaderEpochCache() {
@@ -68,6 +70,19 @@ record LogView(BrokerView broker, TopicPartition topicPartition, File dir) imple
         public long baseOffset() { return LogFileUtils.offsetFromFile(file); }
         public int size() { return (int) file.length(); }
         public FileRecords log() throws IOException { return FileRecords.open(file, false); }
+
+        public FetchDataInfo read(long offset, int maxBytes) throws IOException {
+            FileRecords records = log();
+            var start = records.searchForOffsetFromPosition(offset, 0);
+            return start == null ? null : new FetchDataInfo(new LogOffsetMetadata(offset), records.slice(start.position, maxBytes));
+        }
+    }
+
+    /** The offset of this partition in a checkpoint file of its log directory, or 0. */
+    long checkpoint(String file) {
+        String prefix = topicPartition.topic() + " " + topicPartition.partition() + " ";
+        return checkpointEntries(new File(parentDir(), file)).filter(entry -> entry.startsWith(prefix))
+            .mapToLong(entry -> Long.parseLong(entry.substring(prefix.length()))).findFirst().orElse(0);
     }
 
     private long metric(String name) {
@@ -83,7 +98,7 @@ record LogView(BrokerView broker, TopicPartition topicPartition, File dir) imple
     }
 
     /** The lines of a checkpoint file after its version and count. A missing file has none. */
-    static Stream<String> checkpointEntries(File file) {
+    private static Stream<String> checkpointEntries(File file) {
         try {
             return Files.readAllLines(file.toPath()).stream().skip(2);
         } catch (IOException missing) {

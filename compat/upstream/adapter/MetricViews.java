@@ -16,35 +16,42 @@ import org.apache.kafka.common.utils.Utils;
 
 /** Presents Ottla's metrics under their names in Apache Kafka. Each read of a value scrapes the nodes again. */
 public final class MetricViews {
-    /** A metric of Yammer's registry, with the Java type through which tests read it. */
-    private record MBean(String group, String type, String name, Class<?> javaType) { }
+    /** Metrics of Yammer's registry. Each line has a group, a type and names. */
+    private static final Map<String, Name> YAMMER_NAMES = bySeries("""
+        kafka.controller ControllerStats UncleanLeaderElectionsPerSec
+        kafka.controller KafkaController ActiveControllerCount GlobalPartitionCount GlobalTopicCount OfflinePartitionsCount PreferredReplicaImbalanceCount
+        kafka.controller KafkaController LastAppliedRecordLagMs LastAppliedRecordOffset LastAppliedRecordTimestamp LastCommittedRecordOffset MetadataErrorCount
+        kafka.network SocketServer ExpiredConnectionsKilledCount
+        kafka.server BrokerTopicMetrics MessagesInPerSec BytesInPerSec BytesOutPerSec ReplicationBytesInPerSec ReplicationBytesOutPerSec
+        kafka.server BrokerTopicMetrics InvalidMessageCrcRecordsPerSec
+        kafka.server KafkaServer BrokerState linux-disk-read-bytes linux-disk-write-bytes linux-disk-cancelled-write-bytes
+        kafka.server KafkaServer linux-disk-rchar linux-disk-wchar linux-disk-syscr linux-disk-syscw
+        kafka.server ReplicaManager LeaderCount PartitionCount OfflineReplicaCount UnderReplicatedPartitions UnderMinIsrPartitionCount AtMinIsrPartitionCount
+        kafka.server ReplicaManager ReassigningPartitions PartitionsWithLateTransactionsCount ProducerIdCount
+        kafka.server ReplicaManager IsrExpandsPerSec IsrShrinksPerSec FailedIsrUpdatesPerSec
+        kafka.server ShareGroupMetrics RecordAcknowledgementsPerSec
+        """);
+    /** Metrics of the registry of each node. */
+    private static final Map<String, Name> NODE_NAMES = bySeries("""
+        kafka.server socket-server-metrics successful-authentication-total failed-authentication-total expired-connections-killed-count
+        kafka.server socket-server-metrics successful-reauthentication-total failed-reauthentication-total
+        kafka.server Produce byte-rate throttle-time
+        kafka.server Fetch byte-rate throttle-time
+        kafka.server Request request-time throttle-time
+        kafka.server LeaderReplication byte-rate
+        kafka.server FollowerReplication byte-rate
+        """);
 
-    /** A metric of the registry of one node. */
-    private record Sensor(String group, String name) { }
+    private record Name(String group, String type, String name) {
+        String series() {
+            return String.join("_", group, type, name.replace("PerSec", "_total")).toLowerCase(Locale.ROOT).replaceAll("[.-]", "_");
+        }
 
-    private static final Map<String, MBean> MBEANS = Map.ofEntries(
-        meter("kafka.controller", "ControllerStats", "UncleanLeaderElectionsPerSec"),
-        meter("kafka.server", "BrokerTopicMetrics", "MessagesInPerSec"),
-        meter("kafka.server", "BrokerTopicMetrics", "BytesInPerSec"),
-        meter("kafka.server", "BrokerTopicMetrics", "BytesOutPerSec"),
-        meter("kafka.server", "BrokerTopicMetrics", "ReplicationBytesInPerSec"),
-        meter("kafka.server", "BrokerTopicMetrics", "ReplicationBytesOutPerSec"),
-        meter("kafka.server", "BrokerTopicMetrics", "InvalidMessageCrcRecordsPerSec"),
-        meter("kafka.server", "ShareGroupMetrics", "RecordAcknowledgementsPerSec"),
-        gauge("kafka.network", "SocketServer", "ExpiredConnectionsKilledCount"));
-    private static final Map<String, Sensor> SENSORS = Stream.of(
-        new Sensor("socket-server-metrics", "expired-connections-killed-count"),
-        new Sensor("socket-server-metrics", "successful-authentication-total"),
-        new Sensor("socket-server-metrics", "successful-reauthentication-total"),
-        new Sensor("socket-server-metrics", "failed-authentication-total"),
-        new Sensor("socket-server-metrics", "failed-reauthentication-total"),
-        new Sensor("Produce", "byte-rate"),
-        new Sensor("Produce", "throttle-time"),
-        new Sensor("Fetch", "byte-rate"),
-        new Sensor("Fetch", "throttle-time"),
-        new Sensor("Request", "request-time"),
-        new Sensor("Request", "throttle-time"))
-        .collect(Collectors.toMap(sensor -> seriesName("kafka.server", sensor.group(), sensor.name()), sensor -> sensor));
+        MetricName with(Map<String, String> labels) {
+            String tags = labels.isEmpty() ? "" : Utils.mkString(labels, ",", "", "=", ",");
+            return new MetricName(group, type, name, null, group + ":type=" + type + ",name=" + name + tags);
+        }
+    }
 
     /** The Java nodes of a test share one registry, so each value is the sum of all nodes. */
     public static Map<Object, Object> yammerMetrics() {
@@ -55,18 +62,16 @@ public final class MetricViews {
         }
         for (Node node : CurrentTest.nodes()) {
             for (NodeMetrics.Sample sample : node.metrics.scrape("kafka_")) {
-                MBean bean = MBEANS.get(sample.name());
-                if (bean != null) {
-                    String labels = sample.labels().isEmpty() ? "" : Utils.mkString(sample.labels(), ",", "", "=", ",");
-                    String fullName = bean.group() + ":type=" + bean.type() + ",name=" + bean.name() + labels;
-                    metrics.put(new MetricName(bean.group(), bean.type(), bean.name(), null, fullName),
-                        StandIn.of(bean.javaType(), new Sum(sample.name(), sample.labels())));
+                Name name = YAMMER_NAMES.get(sample.name());
+                if (name != null) {
+                    Class<?> type = name.name().endsWith("PerSec") ? Meter.class : Gauge.class;
+                    metrics.put(name.with(sample.labels()), StandIn.of(type, new Sum(sample.name(), sample.labels())));
                 }
             }
         }
         // The tests of quotas only compare this metric with zero, so the number of throttled requests takes its place.
         Map.of("Produce", "Produce", "FetchConsumer", "Fetch").forEach((request, api) -> metrics.put(
-            new MetricName("kafka.network", "RequestMetrics", "ThrottleTimeMs", null, "kafka.network:type=RequestMetrics,name=ThrottleTimeMs,request=" + request),
+            new Name("kafka.network", "RequestMetrics", "ThrottleTimeMs").with(Map.of("request", request)),
             StandIn.of(Meter.class, new Sum("ottla_throttled_requests_total", Map.of("request", api)))));
         return metrics;
     }
@@ -74,12 +79,12 @@ public final class MetricViews {
     static Metrics kafkaMetrics(Node node) {
         Metrics metrics = new Metrics();
         for (NodeMetrics.Sample sample : node.metrics.scrape("kafka_server_")) {
-            Sensor sensor = SENSORS.get(sample.name());
-            if (sensor != null) {
+            Name name = NODE_NAMES.get(sample.name());
+            if (name != null) {
                 Map<String, String> tags = new HashMap<>();
                 sample.labels().forEach((label, value) -> tags.put(label.replace('_', '-'), label.equals("user") ? urlEncode(value) : value));
                 Measurable value = (config, nowMs) -> node.metrics.sum(sample.name(), sample.labels()).orElse(Double.NaN);
-                metrics.addMetric(metrics.metricName(sensor.name(), sensor.group(), tags), value);
+                metrics.addMetric(metrics.metricName(name.name(), name.type(), tags), value);
             }
         }
         return metrics;
@@ -89,16 +94,9 @@ public final class MetricViews {
         return URLEncoder.encode(text, StandardCharsets.UTF_8).replace("+", "%20");
     }
 
-    private static Map.Entry<String, MBean> meter(String group, String type, String name) {
-        return Map.entry(seriesName(group, type, name.replace("PerSec", "_total")), new MBean(group, type, name, Meter.class));
-    }
-
-    private static Map.Entry<String, MBean> gauge(String group, String type, String name) {
-        return Map.entry(seriesName(group, type, name), new MBean(group, type, name, Gauge.class));
-    }
-
-    private static String seriesName(String... parts) {
-        return String.join("_", parts).toLowerCase(Locale.ROOT).replaceAll("[.-]", "_");
+    private static Map<String, Name> bySeries(String table) {
+        return table.lines().map(line -> line.split(" ")).flatMap(words -> Stream.of(words).skip(2).map(name -> new Name(words[0], words[1], name)))
+            .collect(Collectors.toMap(Name::series, name -> name));
     }
 
     private record Sum(String name, Map<String, String> labels) implements View {

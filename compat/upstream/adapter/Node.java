@@ -130,7 +130,7 @@ final class Node {
     private void writeDirectoryId() throws IOException {
         Path file = Path.of(config.metadataLogDir(), "meta.properties");
         var passed = shared.metaPropsEnsemble().logDirProps().get(config.metadataLogDir());
-        if (passed != null && passed.directoryId().isPresent() && Files.exists(file)) {
+        if (passed != null && passed.directoryId().isPresent() && Files.exists(file) && metadata.logEndOffset() == 0) {
             Files.writeString(file, Files.readString(file).replaceAll("directory.id=.*", "directory.id=" + passed.directoryId().get()));
         }
     }

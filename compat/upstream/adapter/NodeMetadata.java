@@ -66,6 +66,10 @@ final class NodeMetadata {
         }
     }
 
+    File logDir() {
+        return new File(node.config.metadataLogDir(), "__cluster_metadata-0");
+    }
+
     long logEndOffset() {
         return batchesAfter(-1).stream().mapToLong(RecordBatch::nextOffset).max().orElse(0);
     }
@@ -88,7 +92,7 @@ final class NodeMetadata {
     private List<RecordBatch> batchesAfter(long offset) {
         List<RecordBatch> batches = new ArrayList<>();
         try {
-            for (File segment : LogView.segmentFiles(new File(node.config.metadataLogDir(), "__cluster_metadata-0"))) {
+            for (File segment : LogView.segmentFiles(logDir())) {
                 MemoryRecords.readableRecords(ByteBuffer.wrap(Files.readAllBytes(segment.toPath()))).batches().forEach(batches::add);
             }
         } catch (IOException | CorruptRecordException concurrentWrite) {

@@ -30,12 +30,14 @@ import org.apache.kafka.test.TestUtils;
  * Replaces the tiered storage plugins of the tests with an S3 endpoint for each broker. It repeats each upload, download and deletion of a
  * segment on LocalTieredStorage, whose files and events the tests inspect.
  */
-final class ObjectStore {
+public final class ObjectStore {
     private static final String PLUGIN = "remote.log.storage.manager.class.name";
     private static final String BUCKET = "/bucket/";
     private static final Pattern SEGMENT_KEY = Pattern.compile("(?<topic>.+)-(?<topicId>.{22})/(?<partition>\\d+)/(?<offset>\\d{20})-(?<id>.{22})\\.log");
     /** The objects of all brokers. Their keys contain topic ids, so clusters do not interfere. */
     private static final Path OBJECTS = TestUtils.tempDirectory("objects").toPath();
+    /** Ottla drops downloaded records after 30 s without a read. */
+    private static final long CACHE_EXPIRY_MS = 35_000;
 
     private final LocalTieredStorage plugin = new LocalTieredStorage();
     private final String prefix;
@@ -51,6 +53,11 @@ final class ObjectStore {
     static Optional<ObjectStore> of(KafkaConfig config) {
         boolean isReplaced = Objects.toString(config.getString(PLUGIN)).matches(".*\\.(LocalTieredStorage|NoOpRemoteStorageManager)");
         return isReplaced && config.getBoolean("remote.log.storage.system.enable") ? Optional.of(new ObjectStore(config)) : Optional.empty();
+    }
+
+    /** Called before a test counts downloads. It expects one for each segment that it reads, because LocalTieredStorage has no cache. */
+    public static void awaitEmptyCaches() {
+        Utils.sleep(CACHE_EXPIRY_MS);
     }
 
     LocalTieredStorage plugin() {

@@ -26,8 +26,10 @@ import net.bytebuddy.implementation.InvocationHandlerAdapter;
 import net.bytebuddy.implementation.MethodCall;
 import org.apache.kafka.common.message.ApiMessageType;
 import org.apache.kafka.common.test.api.ClusterConfig;
+import org.apache.kafka.controller.QuorumController;
 import org.apache.kafka.raft.KafkaRaftClient;
 import org.apache.kafka.server.common.MetadataVersion;
+import org.apache.kafka.server.log.remote.storage.LocalTieredStorage;
 import org.apache.kafka.storage.internals.epoch.LeaderEpochFileCache;
 import org.apache.kafka.test.TestSslUtils;
 import org.junit.jupiter.api.extension.Extension;
@@ -40,7 +42,8 @@ import org.junit.platform.commons.support.ReflectionSupport;
 public final class Patcher {
     private static final ClassFileLocator CLASS_PATH = ClassFileLocator.ForClassLoader.ofSystemLoader();
     /** The final classes that need a stand-in. */
-    private static final List<Class<?>> FINAL_CLASSES = List.of(KafkaRaftClient.class, LeaderEpochFileCache.class, returnType("quotaManagers"));
+    private static final List<Class<?>> FINAL_CLASSES = List.of(
+        KafkaRaftClient.class, QuorumController.class, LeaderEpochFileCache.class, returnType("quotaManagers"));
 
     public static void main(String[] args) throws Exception {
         File hooks = new File(args[0], "hooks");
@@ -54,6 +57,7 @@ public final class Patcher {
         replace(BrokerServer.class, BrokerView.class).saveIn(servers);
         replace(ControllerServer.class, ControllerView.class).saveIn(servers);
         advise(MetricsRegistry.class, "allMetrics", AddNodeMetrics.class).saveIn(servers);
+        advise(LocalTieredStorage.class, "getHistory", AwaitEmptyCaches.class).saveIn(servers);
         for (Class<?> type : FINAL_CLASSES) {
             redefine(type).modifiers(Modifier.PUBLIC | (type.getModifiers() & Modifier.STATIC)).make().saveIn(servers);
         }
@@ -104,6 +108,13 @@ public final class Patcher {
         @Advice.OnMethodEnter
         static void enter(@Advice.Argument(value = 0, readOnly = false) boolean includeUnstable) {
             includeUnstable = false;
+        }
+    }
+
+    static final class AwaitEmptyCaches {
+        @Advice.OnMethodEnter
+        static void enter() {
+            ObjectStore.awaitEmptyCaches();
         }
     }
 

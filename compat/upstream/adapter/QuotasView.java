@@ -3,14 +3,21 @@ package upstream;
 import java.net.InetAddress;
 import java.util.Collections;
 import java.util.HashMap;
+import java.util.List;
 import java.util.Map;
 import java.util.Objects;
 import java.util.Optional;
 import java.util.stream.Stream;
+import org.apache.kafka.common.TopicPartition;
+import org.apache.kafka.common.config.ConfigResource;
+import org.apache.kafka.common.metrics.Metrics;
 import org.apache.kafka.common.metrics.Quota;
+import org.apache.kafka.common.metrics.Sensor;
 import org.apache.kafka.common.quota.ClientQuotaEntity;
 import org.apache.kafka.common.security.auth.KafkaPrincipal;
 import org.apache.kafka.common.utils.Utils;
+import org.apache.kafka.network.Session;
+import org.apache.kafka.server.quota.ClientSensors;
 
 /** The quotas in the metadata of a node. Tests wait for them before they expect throttling. */
 record QuotasView(Node node) implements View {
@@ -18,8 +25,28 @@ record QuotasView(Node node) implements View {
     public View fetch() { return new Clients(node, "consumer_byte_rate"); }
     public View request() { return new Clients(node, "request_percentage"); }
     public View controllerMutation() { return new Clients(node, "controller_mutation_rate"); }
+    public View leader() { return new Replication(node, "leader.replication.throttled."); }
+    public View follower() { return new Replication(node, "follower.replication.throttled."); }
+
+    record Replication(Node node, String prefix) implements View {
+        public long upperBound() {
+            return Stream.of(String.valueOf(node.id), "").map(name -> node.metadata.config(ConfigResource.Type.BROKER, name).getProperty(prefix + "rate"))
+                .filter(Objects::nonNull).findFirst().map(Long::valueOf).orElse(Long.MAX_VALUE);
+        }
+
+        public boolean isThrottled(TopicPartition partition) {
+            String replicas = node.metadata.config(ConfigResource.Type.TOPIC, partition.topic()).getProperty(prefix + "replicas", "");
+            return replicas.equals("*") || List.of(replicas.split(",")).contains(partition.partition() + ":" + node.id);
+        }
+    }
 
     record Clients(Node node, String key) implements View {
+        /** Tests use the sensors only as locks while they read a metric. */
+        public ClientSensors getOrCreateQuotaSensors(Session session, String clientId) {
+            Sensor lock = new Metrics().sensor("lock");
+            return new ClientSensors(Map.of(), lock, lock);
+        }
+
         public Quota quota(KafkaPrincipal principal, String clientId) {
             return quota(principal.getName(), clientId);
         }

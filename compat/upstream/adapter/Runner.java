@@ -73,6 +73,8 @@ public final class Runner implements TestExecutionListener {
         launcher.execute(LauncherDiscoveryRequestBuilder.request()
             .selectors(methods.map(method -> DiscoverySelectors.selectMethod(type, method)).toList())
             .configurationParameter("junit.jupiter.extensions.autodetection.enabled", "true")
+            // ObjectStore.awaitEmptyCaches exceeds the time limit of these tests.
+            .configurationParameter("junit.jupiter.execution.timeout.mode", type.getName().matches(".*tiered.*\\.(?!Transactions)\\w+") ? "disabled" : "enabled")
             .configurationParameter("junit.jupiter.execution.timeout.default", "300s").build(), this);
         finishRemaining(new Run("class", "failed", "JUnit did not run the test", 0, false));
         CurrentTest.closeNodes();

@@ -1,6 +1,7 @@
 package upstream;
 
 import java.net.InetAddress;
+import java.util.Comparator;
 import java.util.Map;
 import java.util.Optional;
 import java.util.OptionalInt;
@@ -15,6 +16,10 @@ import org.apache.kafka.metadata.KRaftMetadataCache;
 import org.apache.kafka.raft.LeaderAndEpoch;
 import org.apache.kafka.raft.LogOffsetMetadata;
 import org.apache.kafka.server.authorizer.Authorizer;
+import org.apache.kafka.server.common.OffsetAndEpoch;
+import org.apache.kafka.snapshot.FileRawSnapshotReader;
+import org.apache.kafka.snapshot.SnapshotPath;
+import org.apache.kafka.snapshot.Snapshots;
 
 /** The methods that BrokerServer and ControllerServer have in common. */
 abstract class ServerView implements View {
@@ -83,6 +88,12 @@ abstract class ServerView implements View {
     public View raftManager() {
         View log = new View() {
             public LogOffsetMetadata endOffset() { return new LogOffsetMetadata(node.metadata.logEndOffset()); }
+            public Optional<?> latestSnapshot() { return latestSnapshotId().map(id -> FileRawSnapshotReader.open(node.metadata.logDir().toPath(), id)); }
+
+            public Optional<OffsetAndEpoch> latestSnapshotId() {
+                return LogView.files(node.metadata.logDir(), ".*\\.checkpoint").max(Comparator.naturalOrder())
+                    .flatMap(file -> Snapshots.parse(file.toPath())).map(SnapshotPath::snapshotId);
+            }
         };
         View client = new View() {
             public LeaderAndEpoch leaderAndEpoch() {
@@ -94,6 +105,7 @@ abstract class ServerView implements View {
         return new View() {
             public View raftLog() { return log; }
             public View client() { return client; }
+            public void shutdown() { node.stop(); }
         };
     }
 }
