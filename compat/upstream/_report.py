@@ -23,7 +23,6 @@ class Reason:
     # A regular expression that the message of each failed run must contain.
     failure: str
     patterns: list
-    may_pass: bool
 
     @property
     def kind(self):
@@ -37,7 +36,7 @@ def read_reasons():
     reasons = []
     for title in sections.sections():
         section, where = sections[title], f"{EXPECTED_FAILURES}: [{title}]"
-        reason = Reason(title, section.get("failure"), section.get("tests", "").split(), "measured" in section or "sometimes" in section)
+        reason = Reason(title, section.get("failure"), section.get("tests", "").split())
         if reason.kind not in KINDS or not reason.failure or not reason.patterns:
             raise SystemExit(f"{where} needs `failure`, `tests` and one of the kinds {', '.join(KINDS)}")
         if reason.kind == "difference" and not (section.get("entry") and section["entry"] in differences):
@@ -55,7 +54,7 @@ def unknown_patterns(patterns, tests):
 def judge(name, runs, reasons):
     """Returns (run, verdict, explanation) for each run of a test. A verdict is passed, skipped, unexpected or one of KINDS."""
     listed = [reason for reason in reasons if any(fnmatchcase(name, pattern) for pattern in reason.patterns)]
-    must_fail = any(not reason.may_pass for reason in listed)
+    must_fail = any(reason.kind != "unreliable" for reason in listed)
     has_failed = any(run["status"] == "failed" for run in runs)
 
     def verdict(run):

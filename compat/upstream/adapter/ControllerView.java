@@ -23,16 +23,19 @@ import org.apache.kafka.controller.ControllerRequestContext;
 import org.apache.kafka.controller.QuorumController;
 import org.apache.kafka.controller.ResultOrError;
 import org.apache.kafka.metadata.BrokerRegistrationReply;
+import org.apache.kafka.metadata.KafkaConfigSchema;
+import org.apache.kafka.metadata.bootstrap.BootstrapMetadata;
 
 /** Replaces kafka.server.ControllerServer. */
 public final class ControllerView extends ServerView {
-    private ControllerView(SharedServer shared) {
+    private ControllerView(SharedServer shared, BootstrapMetadata bootstrap) {
         super(shared);
+        node.bootstrap = bootstrap;
     }
 
     /** Called by the constructor that {@link Patcher} generates. */
-    public static InvocationHandler handler(SharedServer shared) {
-        return StandIn.handler(new ControllerView(shared));
+    public static InvocationHandler handler(SharedServer shared, KafkaConfigSchema schema, BootstrapMetadata bootstrap) {
+        return StandIn.handler(new ControllerView(shared, bootstrap));
     }
 
     public void startup() { node.startController(); }

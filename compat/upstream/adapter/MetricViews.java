@@ -10,7 +10,7 @@ import java.util.Locale;
 import java.util.Map;
 import java.util.stream.Collectors;
 import java.util.stream.Stream;
-import org.apache.kafka.common.metrics.Measurable;
+import org.apache.kafka.common.metrics.MetricValueProvider;
 import org.apache.kafka.common.metrics.Metrics;
 import org.apache.kafka.common.utils.Utils;
 
@@ -20,11 +20,11 @@ public final class MetricViews {
     private static final Map<String, Name> YAMMER_NAMES = bySeries("""
         kafka.controller ControllerStats UncleanLeaderElectionsPerSec
         kafka.controller KafkaController ActiveControllerCount GlobalPartitionCount GlobalTopicCount OfflinePartitionsCount PreferredReplicaImbalanceCount
-        kafka.controller KafkaController LastAppliedRecordLagMs LastAppliedRecordOffset LastAppliedRecordTimestamp LastCommittedRecordOffset MetadataErrorCount
+        kafka.controller KafkaController LastAppliedRecordLagMs LastAppliedRecordOffset LastAppliedRecordTimestamp LastCommittedRecordOffset
         kafka.network SocketServer ExpiredConnectionsKilledCount
         kafka.server BrokerTopicMetrics MessagesInPerSec BytesInPerSec BytesOutPerSec ReplicationBytesInPerSec ReplicationBytesOutPerSec
         kafka.server BrokerTopicMetrics InvalidMessageCrcRecordsPerSec
-        kafka.server KafkaServer BrokerState linux-disk-read-bytes linux-disk-write-bytes linux-disk-cancelled-write-bytes
+        kafka.server KafkaServer BrokerState ClusterId linux-disk-read-bytes linux-disk-write-bytes linux-disk-cancelled-write-bytes
         kafka.server KafkaServer linux-disk-rchar linux-disk-wchar linux-disk-syscr linux-disk-syscw
         kafka.server ReplicaManager LeaderCount PartitionCount OfflineReplicaCount UnderReplicatedPartitions UnderMinIsrPartitionCount AtMinIsrPartitionCount
         kafka.server ReplicaManager ReassigningPartitions PartitionsWithLateTransactionsCount ProducerIdCount
@@ -35,6 +35,7 @@ public final class MetricViews {
     private static final Map<String, Name> NODE_NAMES = bySeries("""
         kafka.server socket-server-metrics successful-authentication-total failed-authentication-total expired-connections-killed-count
         kafka.server socket-server-metrics successful-reauthentication-total failed-reauthentication-total
+        kafka.server group-coordinator-metrics num-partitions
         kafka.server Produce byte-rate throttle-time
         kafka.server Fetch byte-rate throttle-time
         kafka.server Request request-time throttle-time
@@ -47,8 +48,18 @@ public final class MetricViews {
             return String.join("_", group, type, name.replace("PerSec", "_total")).toLowerCase(Locale.ROOT).replaceAll("[.-]", "_");
         }
 
+        /** Tests cast a value to the type that it has in Apache Kafka. */
+        Object typed(double value) {
+            return switch (type) {
+                case "KafkaController", "ReplicaManager" -> Integer.valueOf((int) value);
+                case "group-coordinator-metrics" -> Long.valueOf((long) value);
+                default -> Double.valueOf(value);
+            };
+        }
+
+        /** The label of ClusterId is its value. */
         MetricName with(Map<String, String> labels) {
-            String tags = labels.isEmpty() ? "" : Utils.mkString(labels, ",", "", "=", ",");
+            String tags = labels.isEmpty() || name.equals("ClusterId") ? "" : Utils.mkString(labels, ",", "", "=", ",");
             return new MetricName(group, type, name, null, group + ":type=" + type + ",name=" + name + tags);
         }
     }
@@ -83,7 +94,7 @@ public final class MetricViews {
             if (name != null) {
                 Map<String, String> tags = new HashMap<>();
                 sample.labels().forEach((label, value) -> tags.put(label.replace('_', '-'), label.equals("user") ? urlEncode(value) : value));
-                Measurable value = (config, nowMs) -> node.metrics.sum(sample.name(), sample.labels()).orElse(Double.NaN);
+                MetricValueProvider<Object> value = (config, nowMs) -> name.typed(node.metrics.sum(sample.name(), sample.labels()).orElse(Double.NaN));
                 metrics.addMetric(metrics.metricName(name.name(), name.type(), tags), value);
             }
         }
@@ -100,13 +111,17 @@ public final class MetricViews {
     }
 
     private record Sum(String name, Map<String, String> labels) implements View {
-        public double value() {
+        public Object value() {
+            return YAMMER_NAMES.get(name).typed(sum());
+        }
+
+        private double sum() {
             return CurrentTest.nodes().stream().flatMap(node -> node.metrics.scrape(name).stream())
                 .filter(sample -> sample.name().equals(name) && sample.labels().equals(labels)).mapToDouble(NodeMetrics.Sample::value).sum();
         }
 
         public long count() {
-            return (long) value();
+            return (long) sum();
         }
     }
 }

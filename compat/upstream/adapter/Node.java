@@ -22,6 +22,8 @@ import kafka.server.KafkaConfig;
 import kafka.server.SharedServer;
 import org.apache.kafka.common.utils.Utils;
 import org.apache.kafka.metadata.BrokerRegistration;
+import org.apache.kafka.metadata.bootstrap.BootstrapMetadata;
+import org.apache.kafka.metadata.util.BatchFileWriter;
 import org.apache.kafka.test.TestUtils;
 import scala.Option;
 
@@ -41,6 +43,8 @@ final class Node {
     final NodeMetrics metrics = new NodeMetrics(this);
     final NodeMetadata metadata;
     final Optional<ObjectStore> objectStore;
+    /** The first metadata records. Only controllers have them. */
+    volatile BootstrapMetadata bootstrap;
     private final Path directory = TestUtils.tempDirectory("node").toPath();
     private volatile Process process;
     private boolean runsBroker;
@@ -101,8 +105,9 @@ final class Node {
         stop();
         runsBroker = withBroker;
         try {
-            if (process == null && isController) {
+            if (process == null && isController && metadata.logEndOffset() == 0) {
                 writeDirectoryId();
+                writeBootstrapRecords();
             }
             launch(ServerProperties.of(this, withBroker));
         } catch (IOException error) {
@@ -130,8 +135,18 @@ final class Node {
     private void writeDirectoryId() throws IOException {
         Path file = Path.of(config.metadataLogDir(), "meta.properties");
         var passed = shared.metaPropsEnsemble().logDirProps().get(config.metadataLogDir());
-        if (passed != null && passed.directoryId().isPresent() && Files.exists(file) && metadata.logEndOffset() == 0) {
+        if (passed != null && passed.directoryId().isPresent() && Files.exists(file)) {
             Files.writeString(file, Files.readString(file).replaceAll("directory.id=.*", "directory.id=" + passed.directoryId().get()));
+        }
+    }
+
+    /** Before release 4.4, the test kit passes feature levels only in memory, and writes the defaults to this file. */
+    private void writeBootstrapRecords() throws IOException {
+        Path file = Path.of(config.metadataLogDir(), "bootstrap.checkpoint");
+        if (Files.deleteIfExists(file)) {
+            try (BatchFileWriter writer = BatchFileWriter.open(file)) {
+                writer.append(bootstrap.records());
+            }
         }
     }
 

@@ -14,7 +14,6 @@ import java.util.List;
 import java.util.Map;
 import kafka.server.BrokerServer;
 import kafka.server.ControllerServer;
-import kafka.server.SharedServer;
 import net.bytebuddy.ByteBuddy;
 import net.bytebuddy.asm.Advice;
 import net.bytebuddy.asm.MemberSubstitution;
@@ -67,12 +66,13 @@ public final class Patcher {
 
     /** A class with the name and the public methods of the server, which passes all calls to a view. */
     private static DynamicType replace(Class<?> server, Class<?> view) throws NoSuchMethodException {
+        Class<?>[] parameters = server.getConstructors()[0].getParameterTypes();
         DynamicType.Builder<?> builder = new ByteBuddy().subclass(Object.class, ConstructorStrategy.Default.NO_CONSTRUCTORS)
             .name(server.getName()).implement(server.getInterfaces())
             .defineField(StandIn.HANDLER, InvocationHandler.class, Modifier.PRIVATE)
-            .defineConstructor(Modifier.PUBLIC).withParameters(server.getConstructors()[0].getParameterTypes())
+            .defineConstructor(Modifier.PUBLIC).withParameters(parameters)
             .intercept(MethodCall.invoke(Object.class.getConstructor())
-                .andThen(MethodCall.invoke(view.getMethod("handler", SharedServer.class)).withArgument(0).setsField(named(StandIn.HANDLER))));
+                .andThen(MethodCall.invoke(view.getMethod("handler", parameters)).withAllArguments().setsField(named(StandIn.HANDLER))));
         for (Method method : server.getDeclaredMethods()) {
             if (method.getModifiers() == Modifier.PUBLIC) {
                 builder = builder.defineMethod(method.getName(), method.getGenericReturnType(), Modifier.PUBLIC)
