@@ -6,6 +6,7 @@ import time
 import pytest
 
 from harness import eventually, expect_eq, expect_in, expect_match
+from jvm import own_tools
 
 pytestmark = [pytest.mark.ci, pytest.mark.ottla_tools]
 
@@ -152,8 +153,8 @@ def test_auto_create(ctx):
     """Producing to a topic that does not exist creates it."""
     topic = ctx.unique("auto")
     result = ctx.tool("kafka-console-producer", "--topic", topic, input="hello\n")
-    if ctx.peer:
-        # Ottla responds only when the topic exists, so that the client need not retry.
+    if "kafka-console-producer" not in own_tools():
+        # The Java producer logs the first response.
         expect_match(rf"\{{{topic}=(UNKNOWN_TOPIC_OR_PARTITION|LEADER_NOT_AVAILABLE)\}}", result.err, result)
     assert ctx.consume(topic, 1) == ["hello"], "lines read"
     assert "PartitionCount: 1\tReplicationFactor: 1\t" in ctx.tool("kafka-topics", "--describe", "--topic", topic).out

@@ -16,6 +16,7 @@ use kafka_protocol::protocol::StrBytes;
 use ottla_base::{ErrorCode, Uuid};
 
 use crate::client::Client;
+use crate::cluster::until;
 use crate::node::Node;
 
 fn name(text: &str) -> TopicName {
@@ -75,12 +76,27 @@ fn metadata_of_a_topic_that_is_named_twice() {
 #[test]
 fn the_metadata_log_is_no_topic_to_be_made() {
     let node = Node::start();
-    let asked = MetadataRequestTopic::default().with_name(Some(name("__cluster_metadata")));
+    let topics = ["__cluster_metadata", "other"]
+        .map(|topic| MetadataRequestTopic::default().with_name(Some(name(topic))));
     let request = MetadataRequest::default()
-        .with_topics(Some(vec![asked]))
+        .with_topics(Some(topics.to_vec()))
         .with_allow_auto_topic_creation(true);
-    let topic = node.client().call(12, &request).topics.remove(0);
-    assert_eq!(topic.error_code, ErrorCode::UnknownTopicOrPartition.code());
+    let client = &mut node.client();
+    // Both topics would be created by the same command.
+    until("the other topic", || {
+        let topics = client.call(12, &request).topics;
+        let error_of = |topic| {
+            topics
+                .iter()
+                .find(|found| found.name == Some(name(topic)))
+                .map(|found| found.error_code)
+        };
+        assert_eq!(
+            error_of("__cluster_metadata"),
+            Some(ErrorCode::UnknownTopicOrPartition.code())
+        );
+        error_of("other") == Some(0)
+    });
 }
 
 #[test]

@@ -111,7 +111,8 @@ impl ClientQuotas {
     }
 
     /// Returns the usage of the entities that have a quota and were active in the last windows, by user and client id.
-    /// A name is empty if the quota does not depend on it.
+    /// A name is empty if the quota does not depend on it. Clients choose their ids, so the result has at most 500
+    /// entities: the throttled ones, and then those with the highest rates.
     pub fn usage(&self, measured: Measured, now_ms: i64) -> BTreeMap<(String, String), QuotaUsage> {
         let quota = self.rate(measured);
         let mut all = Vec::new();
@@ -124,7 +125,11 @@ impl ClientQuotas {
                 active.filter_map(|meter| Some((meter.entity.clone()?, meter.usage(quota.windows, now_ms)))),
             );
         }
-        all.into_iter().collect()
+        all.sort_unstable_by(|(_, a), (_, b)| {
+            let throttled_first = a.throttle_ms.is_nan().cmp(&b.throttle_ms.is_nan());
+            throttled_first.then(b.per_second.total_cmp(&a.per_second))
+        });
+        all.into_iter().take(REPORTED_ENTITIES_MAX).collect()
     }
 
     /// Subtracts an amount that was recorded but not sent to the client.
@@ -180,6 +185,7 @@ pub struct QuotaUsage {
     pub throttle_ms: f64,
 }
 
+const REPORTED_ENTITIES_MAX: usize = 500;
 /// Entities with longer names have no metrics. This bounds the memory of a meter.
 const ENTITY_BYTES_MAX: usize = 512;
 
@@ -294,6 +300,22 @@ mod tests {
         quotas.set(AllLimits::default());
         assert!(!quotas.is_any_set());
         assert_eq!(quotas.record(ProducedBytes, ALICE, 1e9, 0), 0);
+    }
+
+    #[test]
+    fn usage_is_limited_and_includes_the_throttled_clients() {
+        let quotas = quotas(|limits| {
+            limits.produced_bytes.set(Entity::ClientId(None), 1e9);
+            limits.produced_bytes.set(Entity::User(Some("alice")), 1.0);
+        });
+        for number in 0..2 * REPORTED_ENTITIES_MAX {
+            let client_id = &number.to_string();
+            quotas.record(Measured::ProducedBytes, Client { client_id, ..BOB }, 1e3, 0);
+        }
+        quotas.record(Measured::ProducedBytes, ALICE, 100.0, 0);
+        let usage = quotas.usage(Measured::ProducedBytes, 0);
+        assert_eq!(usage.len(), REPORTED_ENTITIES_MAX);
+        assert!(usage.keys().any(|(user, _)| user == "alice"));
     }
 
     #[test]

@@ -1,6 +1,5 @@
 //! Request context for handlers.
 
-use std::collections::HashSet;
 use std::sync::Arc;
 
 use arc_swap::ArcSwap;
@@ -35,6 +34,7 @@ use super::sasl::Logins;
 use super::share::ShareFetchState;
 use super::telemetry::PatternCache;
 use super::throttle::Usage;
+use super::topics::auto_create::AutoCreations;
 
 /// State of the node that is available to handlers. Built once by `broker`.
 pub struct Node {
@@ -67,7 +67,7 @@ pub struct Node {
     /// Writes to the dead-letter queues of share groups.
     pub dead_letters: Arc<DeadLetterWriter>,
     /// Topics that are being created for Metadata requests.
-    pub auto_creations: Mutex<HashSet<String>>,
+    pub auto_creations: Mutex<AutoCreations>,
     pub cpu_permits: CpuPermits,
     /// SASL configuration of the listeners: `Logins::open(&config)`.
     pub logins: Logins,

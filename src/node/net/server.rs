@@ -193,9 +193,13 @@ struct Acceptor {
     stop: watch::Receiver<bool>,
 }
 
+/// Refused connections count towards no other limit, so a listener closes those beyond this number without a delay.
+const DELAYED_CLOSES_MAX: usize = 64;
+
 impl Acceptor {
     async fn run(self, socket: TcpListener) {
         let mut connections = JoinSet::new();
+        let mut delayed_closes = JoinSet::new();
         let mut stop = self.stop.clone();
         loop {
             tokio::select! {
@@ -210,7 +214,7 @@ impl Acceptor {
                         () = stopped(&mut stop) => break,
                         admitted = self.count.admit(&self.listener, peer.ip()) => match admitted {
                             Ok(permit) => self.serve(stream, peer, permit, &mut connections),
-                            Err(refusal) => self.refuse(stream, peer, refusal, &mut connections),
+                            Err(refusal) => self.refuse(stream, peer, refusal, &mut delayed_closes),
                         },
                     },
                     Err(error) => {
@@ -220,7 +224,7 @@ impl Acceptor {
                 },
             }
         }
-        drop(socket);
+        drop((socket, delayed_closes));
         while connections.join_next().await.is_some() {}
     }
 
@@ -229,7 +233,7 @@ impl Acceptor {
         stream: TcpStream,
         peer: SocketAddr,
         refusal: AdmissionError,
-        connections: &mut JoinSet<()>,
+        delayed_closes: &mut JoinSet<()>,
     ) {
         match refusal {
             AdmissionError::TooMany(limit) => {
@@ -245,12 +249,13 @@ impl Acceptor {
             AdmissionError::TooOften(wait) => {
                 let reason = "the address exceeds its connection_creation_rate quota".to_owned();
                 self.report(peer, Cause::ConnectionLimit { reason });
-                let mut stop = self.stop.clone();
-                connections.spawn(async move {
-                    // A shutdown interrupts the delay.
-                    let _ = timeout(wait, stopped(&mut stop)).await;
-                    drop(stream);
-                });
+                while delayed_closes.try_join_next().is_some() {}
+                if delayed_closes.len() < DELAYED_CLOSES_MAX {
+                    delayed_closes.spawn(async move {
+                        sleep(wait).await;
+                        drop(stream);
+                    });
+                }
             }
         }
     }

@@ -1,18 +1,51 @@
 //! Automatic creation of topics: the missing topics of a Metadata request, and the internal topics of streams groups.
 
+use std::collections::HashSet;
+
 use ottla_base::{ErrorCode, topic_name};
 use ottla_config::{BrokerConfig, Key, Settings, keys};
 use ottla_coordinator_runtime::group_coordinator::internal_topics::InternalTopic;
 use ottla_kraft::controller_client::Client;
 use ottla_metadata::controller::{CreateTopic, CreateTopicsResult, Problem};
-use ottla_tasks::critical;
 use tracing::info;
 
 use crate::Ctx;
 
-/// Maximum number of topics in [`Node::auto_creations`](crate::Node::auto_creations). The controller accepts no more
-/// in one request.
-const IN_FLIGHT_MAX: usize = 10_000;
+/// The controller accepts no more topics in one request.
+const TOPICS_MAX: usize = 10_000;
+/// Each creation keeps the client id of its request, and with it up to 64 KiB of the frame.
+const CREATIONS_MAX: usize = 256;
+
+/// The creations that Metadata requests have started. Their clients retry, so those beyond the limits are dropped.
+#[derive(Default)]
+pub struct AutoCreations {
+    topics: HashSet<String>,
+    count: usize,
+}
+
+impl AutoCreations {
+    /// Returns the topics to create, if there are any.
+    fn begin(&mut self, mut names: Vec<String>) -> Option<Vec<String>> {
+        if self.count == CREATIONS_MAX {
+            return None;
+        }
+        names.retain(|name| !self.topics.contains(name));
+        if names.is_empty() || self.topics.len() + names.len() > TOPICS_MAX {
+            return None;
+        }
+        names.retain(|name| self.topics.insert(name.clone()));
+        names.shrink_to_fit();
+        self.count += 1;
+        Some(names)
+    }
+
+    fn end(&mut self, names: &[String]) {
+        self.count -= 1;
+        for name in names {
+            self.topics.remove(name);
+        }
+    }
+}
 
 /// Creates the topics in the background, except those whose creation is already in flight.
 pub fn start(ctx: &Ctx, mut names: Vec<String>) {
@@ -20,28 +53,16 @@ pub fn start(ctx: &Ctx, mut names: Vec<String>) {
     if names.is_empty() {
         return;
     }
-    let mut in_flight = ctx.node.auto_creations.lock();
-    if in_flight.len() + names.len() > IN_FLIGHT_MAX {
-        drop(in_flight);
-        info!(
-            topics = names.len(),
-            "too many topics to create for Metadata requests"
-        );
+    let Some(names) = ctx.node.auto_creations.lock().begin(names) else {
         return;
-    }
-    names.retain(|name| in_flight.insert(name.clone()));
-    drop(in_flight);
-    if names.is_empty() {
-        return;
-    }
-    let ctx = ctx.clone();
-    tokio::spawn(critical("automatic topic creation", async move {
-        create(&ctx, names.clone()).await;
-        let mut in_flight = ctx.node.auto_creations.lock();
-        for name in &names {
-            in_flight.remove(name);
-        }
-    }));
+    };
+    let creation = tokio::spawn(create(ctx.clone(), names.clone()));
+    let node = ctx.node.clone();
+    tokio::spawn(async move {
+        // A panic also ends the creation, so that the next request repeats it.
+        let _ = creation.await;
+        node.auto_creations.lock().end(&names);
+    });
 }
 
 /// Creates the topics. Internal topics get the same partitions, replicas and settings as when a coordinator creates
@@ -49,10 +70,10 @@ pub fn start(ctx: &Ctx, mut names: Vec<String>) {
 ///
 /// Failures are only logged. As in Apache Kafka, the client gets UNKNOWN_TOPIC_OR_PARTITION and retries, which succeeds
 /// once enough brokers and the controller are available.
-async fn create(ctx: &Ctx, names: Vec<String>) {
+async fn create(ctx: Ctx, names: Vec<String>) {
     let config = &*ctx.node.config;
     let topics = names.into_iter().map(|name| topic(name, config)).collect();
-    match create_for_client(ctx, topics).await {
+    match create_for_client(&ctx, topics).await {
         Err(error) => info!(?error, "no controller creates topics for a Metadata request"),
         Ok(results) => {
             let failed = results
@@ -107,5 +128,24 @@ fn topic(name: String, config: &BrokerConfig) -> CreateTopic {
             replication_factor: i16::try_from(own(keys::DEFAULT_REPLICATION_FACTOR)).unwrap_or(i16::MAX),
             ..CreateTopic::default()
         },
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn creations_are_limited_and_not_repeated_while_in_flight() {
+        let mut creations = AutoCreations::default();
+        let topic = |number: usize| vec![number.to_string()];
+        for number in 0..CREATIONS_MAX {
+            assert_eq!(creations.begin(topic(number)), Some(topic(number)));
+            assert_eq!(creations.begin(topic(number)), None);
+        }
+        assert_eq!(creations.begin(topic(CREATIONS_MAX)), None);
+        creations.end(&topic(0));
+        assert_eq!(creations.begin((0..=TOPICS_MAX).flat_map(topic).collect()), None);
+        assert_eq!(creations.begin([topic(0), topic(1)].concat()), Some(topic(0)));
     }
 }

@@ -334,7 +334,7 @@ families! {
     MISSING_KEYS Counter "kafka_server_brokertopicmetrics_nokeycompactedtopicrecords_total" []
         "Records without a key that a compacted topic has rejected.";
     PRODUCE_QUOTA_RATE Gauge "kafka_server_produce_byte_rate" ["user" "client_id"]
-        "Produced bytes per second. This and the next five families cover the quota windows, for active clients with such a quota.";
+        "Produced bytes per second. This and the next five families cover the quota windows, for up to 500 clients with such a quota, throttled ones first.";
     PRODUCE_QUOTA_THROTTLE Gauge "kafka_server_produce_throttle_time" ["user" "client_id"]
         "Average throttle time in milliseconds because of producer_byte_rate; NaN without throttling.";
     FETCH_QUOTA_RATE Gauge "kafka_server_fetch_byte_rate" ["user" "client_id"]

@@ -151,7 +151,9 @@ fn controller(page: &mut Page, node: &Node) {
     page.one(&APPLIED_OFFSET, image.offset);
     let applied_ms = quorum.metrics.applied_timestamp_ms;
     page.one(&APPLIED_TIMESTAMP, applied_ms);
-    page.one(&APPLIED_LAG, node.clock.now_ms().saturating_sub(applied_ms));
+    // The timestamp is unknown until the first commit after a start.
+    let lag_ms = (applied_ms > 0).then(|| node.clock.now_ms().saturating_sub(applied_ms));
+    page.one(&APPLIED_LAG, lag_ms.map_or(f64::NAN, |lag_ms| lag_ms as f64));
     let leaderless = partitions().filter(|state| state.leader == NO_LEADER);
     page.one(&OFFLINE_PARTITIONS, leaderless.count());
     let elsewhere = partitions().filter(|state| state.replicas.first() != Some(&state.leader));
