@@ -83,7 +83,7 @@ def write_junit(path, verdicts):
 
 
 def table(tests, verdicts):
-    """Returns the counts of each family in Markdown. Omits runs that Apache Kafka disables, and those that pass without a node."""
+    """Returns the counts of each family in Markdown. Omits runs that skip themselves, and those that pass without a node."""
     rows = defaultdict(Counter)
     for test in tests:
         counted = [verdict for run, verdict, _ in verdicts.get(test, ()) if verdict != "skipped" and (run["hasNodes"] or verdict != "passed")]
@@ -93,9 +93,10 @@ def table(tests, verdicts):
             "runs": len(counted),
             "applicable": sum(verdict not in NOT_APPLICABLE for verdict in counted),
             "passed": counted.count("passed"),
+            "after a repetition": sum(verdict == "passed" and "repeated" in run for run, verdict, _ in verdicts.get(test, ())),
         })
     rows["**all**"] = sum(rows.values(), Counter())
-    columns = ("tests", "not run", "runs", "applicable", "passed")
+    columns = ("tests", "not run", "runs", "applicable", "passed", "after a repetition")
     lines = [("family", *columns), ("---", *["--:"] * len(columns)), *((name, *(f"{row[column]:,}" for column in columns)) for name, row in rows.items())]
     return "".join(f"| {' | '.join(line)} |\n" for line in lines)
 

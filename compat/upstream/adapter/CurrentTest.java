@@ -52,8 +52,8 @@ public final class CurrentTest implements AfterTestExecutionCallback {
 
     /** The reasons to fail the test regardless of its assertions. */
     static List<Throwable> errors() {
-        Stream<Throwable> panics = NODES.stream().filter(Node::hasPanicked).map(node -> new AssertionError("Node " + node.id + " has panicked"));
-        return Stream.concat(panics, Stream.ofNullable(firstUnsupported)).toList();
+        Stream<Throwable> crashes = NODES.stream().filter(Node::hasCrashed).map(node -> new AssertionError("Node " + node.id + " has crashed"));
+        return Stream.concat(crashes, Stream.ofNullable(firstUnsupported)).toList();
     }
 
     /** The broker and the controller of a combined node have the same SharedServer. */

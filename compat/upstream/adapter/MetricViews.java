@@ -50,11 +50,10 @@ public final class MetricViews {
 
         /** Tests cast a value to the type that it has in Apache Kafka. */
         Object typed(double value) {
-            return switch (type) {
-                case "KafkaController", "ReplicaManager" -> Integer.valueOf((int) value);
-                case "group-coordinator-metrics" -> Long.valueOf((long) value);
-                default -> Double.valueOf(value);
-            };
+            if (name.startsWith("Last") || name.equals("num-partitions")) {
+                return (long) value;
+            }
+            return type.equals("KafkaController") || type.equals("ReplicaManager") ? (Object) (int) value : (Object) value;
         }
 
         /** The label of ClusterId is its value. */
@@ -68,7 +67,7 @@ public final class MetricViews {
     public static Map<Object, Object> yammerMetrics() {
         Map<Object, Object> metrics = new HashMap<>();
         boolean isReporter = StackWalker.getInstance().walk(frames -> frames.anyMatch(frame -> frame.getClassName().endsWith("JmxReporter")));
-        if (isReporter || CurrentTest.inTeardown()) {
+        if (isReporter || CurrentTest.inTeardown() || CurrentTest.nodes().isEmpty()) {
             return metrics;
         }
         for (Node node : CurrentTest.nodes()) {

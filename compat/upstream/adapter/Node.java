@@ -12,6 +12,7 @@ import java.util.List;
 import java.util.Map;
 import java.util.Objects;
 import java.util.Optional;
+import java.util.Set;
 import java.util.concurrent.TimeUnit;
 import java.util.concurrent.locks.LockSupport;
 import java.util.function.BooleanSupplier;
@@ -33,6 +34,8 @@ final class Node {
     private static final List<String> JAVA_PROPERTIES = List.of(
         "java.security.auth.login.config", "java.security.krb5.conf", "org.apache.kafka.sasl.oauthbearer.allowed.urls");
     private static final Pattern REFUSED_PLUGIN = Pattern.compile("(support|data of) the class \\S+|unsupported assignor \\S+");
+    /** Those of SIGKILL and SIGTERM. */
+    private static final Set<Integer> ADAPTER_EXIT_CODES = Set.of(137, 143);
 
     final SharedServer shared;
     final KafkaConfig config;
@@ -47,6 +50,7 @@ final class Node {
     volatile BootstrapMetadata bootstrap;
     private final Path directory = TestUtils.tempDirectory("node").toPath();
     private volatile Process process;
+    private volatile boolean hasCrashed;
     private boolean runsBroker;
 
     Node(SharedServer shared) {
@@ -64,8 +68,10 @@ final class Node {
         return process != null && process.isAlive();
     }
 
-    boolean hasPanicked() {
-        return read("server.log").contains("panicked");
+    /** Whether the node has panicked, or has ended by a signal that the adapter does not send. */
+    boolean hasCrashed() {
+        boolean bySignal = process != null && !process.isAlive() && process.exitValue() > 128 && !ADAPTER_EXIT_CODES.contains(process.exitValue());
+        return hasCrashed || bySignal || read("server.log").contains("panicked");
     }
 
     boolean hasAuthorizer() {
@@ -103,6 +109,7 @@ final class Node {
             return;
         }
         stop();
+        hasCrashed = hasCrashed();
         runsBroker = withBroker;
         try {
             if (process == null && isController && metadata.logEndOffset() == 0) {

@@ -102,7 +102,7 @@ public final class Runner implements TestExecutionListener {
 
     @Override
     public void executionFinished(TestIdentifier id, TestExecutionResult result) {
-        if (!id.isTest() && result.getThrowable().isEmpty()) {
+        if (!id.isTest() && result.getThrowable().isEmpty() && CurrentTest.nodes().stream().noneMatch(Node::hasCrashed)) {
             finishIfMethod(id);
             return;
         }
@@ -179,7 +179,9 @@ public final class Runner implements TestExecutionListener {
     }
 
     private static String describe(Throwable error) {
-        return printable(Stream.iterate(error, Objects::nonNull, Throwable::getCause).limit(5).map(Throwable::toString).collect(Collectors.joining(" <- ")));
+        String causes = Stream.iterate(error, Objects::nonNull, Throwable::getCause).limit(5).map(Throwable::toString).collect(Collectors.joining(" <- "));
+        return printable(causes) + Stream.of(error.getStackTrace()).filter(frame -> frame.getClassName().matches(".*kafka.*Test(\\$.*)?")).findFirst()
+            .map(frame -> " at " + frame.getFileName() + ":" + frame.getLineNumber()).orElse("");
     }
 
     private static String printable(String text) {
