@@ -54,6 +54,10 @@ class Connection:
     def call(self, api, version, message):
         """Sends a request and returns the response as a dict, or None if the broker closed the connection."""
         self.socket.sendall(self.frame(api, version, message))
+        return self.receive(api, version)
+
+    def receive(self, api, version):
+        """Returns the response to the last request, or None if the broker closed the connection."""
         flexible = Layout(self.schemas[api + "Request"], version).flexible
         answer = self.receive_frame()
         if answer is None:
@@ -100,6 +104,9 @@ class Layout:
         self.version = version
         self.flexible = _has(schema["flexibleVersions"], version)
         self.structs = {struct["name"]: struct["fields"] for struct in schema.get("commonStructs", [])}
+
+    def includes(self, versions):
+        return _has(versions, self.version)
 
     def fields_of(self, field, type_name):
         return field.get("fields") or self.structs[type_name]
