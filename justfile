@@ -96,6 +96,12 @@ compat-full: build
 upstream *arguments:
     compat/upstream/run "$@"
 
+# Compare $OTTLA_BIN with Apache Kafka on generated configurations and requests. The arguments are those of campaign.py.
+differential *arguments:
+    compat/lib/kafka-home.sh >/dev/null
+    [ -n "${OTTLA_BIN:-}" ] || cargo build
+    OTTLA_BIN="$(realpath "${OTTLA_BIN:-target/debug/ottla}")" PYTHONPATH=compat/lib python3 -B compat/differential/campaign.py "$@"
+
 # Build and test the container images and the packages.
 containers:
     compat/run -m "containers and not outside"

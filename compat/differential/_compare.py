@@ -5,6 +5,8 @@ from dataclasses import dataclass
 
 from _session import READ_ONLY
 
+NAMES = ("Name", "Topic", "TopicName", "TopicId", "ResourceType", "ResourceName")
+
 
 @dataclass
 class Difference:
@@ -28,7 +30,7 @@ class Difference:
 
     @property
     def may_change_state(self):
-        return not self.is_message and not is_regrouped(self) and not READ_ONLY.fullmatch(self.step["api"])
+        return not self.is_message and not has_other_shape(self.kafka, self.ottla) and not READ_ONLY.fullmatch(self.step["api"])
 
     @property
     def entry(self):
@@ -58,6 +60,9 @@ def _compare(path, kafka, ottla):
     elif isinstance(kafka, list) and isinstance(ottla, list) and len(kafka) == len(ottla) and not has_other_shape(kafka, ottla):
         for pair in zip(kafka, ottla, strict=True):
             yield from _compare(path, *pair)
+    elif isinstance(kafka, list) and isinstance(ottla, list) and len(kafka) > len(ottla) == len(once := distinct(kafka)):
+        yield path, kafka, once
+        yield from _compare(path, once, ottla)
     else:
         yield path, kafka, ottla
 
@@ -67,13 +72,18 @@ def is_placement(difference, steps):
     if difference.path in ("JoinGroup.Leader", "JoinGroup.Members"):
         return any(step["api"] == "LeaveGroup" or step["api"] == "ConsumerGroupHeartbeat" for step in steps)
     members = {step["request"]["MemberId"] or step["n"] for step in steps if re.search("GroupHeartbeat|JoinGroup", step["api"])}
-    return len(members) > 1 and bool(re.search(r"Assignment\.TopicPartitions|(Active|Standby)(Tasks|Partitions)", difference.path))
+    return len(members) > 1 and bool(re.search(r"Assignment\.(Topic|Assigned)Partitions|(Active|Standby)(Tasks|Partitions)", difference.path))
+
+
+def distinct(entries):
+    return [entry for index, entry in enumerate(entries) if entry not in entries[:index]]
 
 
 def repeats(value):
-    """Returns whether a list in a request has the same entry twice."""
+    """Returns whether a list in a request has the same entry, topic or resource twice."""
     if isinstance(value, list):
-        return any(item in value[:index] or repeats(item) for index, item in enumerate(value))
+        keys = [[item[key] for key in NAMES if key in item] or item if isinstance(item, dict) else item for item in value]
+        return distinct(keys) != keys or any(map(repeats, value))
     return isinstance(value, dict) and any(map(repeats, value.values()))
 
 
@@ -96,9 +106,8 @@ def has_other_shape(kafka, ottla):
 
 
 def is_regrouped(found):
-    request = found.step["request"]
-    is_irregular = repeats(request) or re.search(r"Partition\w*': \[\]", str(request))
-    return (is_irregular or found.path == "Fetch.Responses") and has_other_shape(found.kafka, found.ottla)
+    is_irregular = has_repeats(found) or request_has(r"Partition\w*': \[\]")(found)
+    return is_irregular and has_other_shape(found.kafka, found.ottla)
 
 
 def has_repeats(found):
@@ -122,6 +131,10 @@ def after(pattern):
     return lambda found: re.search(pattern, str([step for step in found.steps if step["n"] < found.step["n"]]))
 
 
+def both(first, second):
+    return lambda found: first(found) and second(found)
+
+
 def always(_):
     return True
 
@@ -137,8 +150,21 @@ ACCEPTED = [
     ("repeats a waiting JoinGroup or SyncGroup", "(Join|Sync)Group_waiting_value", lambda found: found.ottla["ErrorCode"] == 27 and is_superseded(found)),
     ("gets its assignment again", r"StreamsGroupHeartbeat\.\w+Tasks_null_(value|empty)", request_has(r"'ActiveTasks': \[")),
     ("AlterShareGroupOffsets starts a new group epoch", r".*ShareGroup.*Epoch_value_value", after("AlterShareGroupOffsets")),
+    ("AlterShareGroupOffsets starts a new group epoch", r".*ShareGroup.*_(124_0|0_124)", lambda found: "AlterShareGroupOffsets" in str(found.steps)),
+    ("JoinGroup with the same protocol twice", "JoinGroup.*", lambda found: any(repeats(step["request"].get("Protocols")) for step in found.steps)),
+    ("the order of failed partitions in Fetch responses", "Fetch.Responses_value_value", lambda found: has_other_shape(found.kafka, found.ottla)),
+    ("an unauthorized DescribeUserScramCredentials for all users", "DescribeUserScramCredentials_timeout_value", request_has("'Users': None")),
     ("Many error messages and the documentation of settings have other words", r".*(ErrorMessage|StatusDetail|Documentation)_value_value", always),
     ("with UNKNOWN_SERVER_ERROR because of an exception", r".*ErrorCode_-1_\d+", always),
+    ("with UNKNOWN_SERVER_ERROR because of an exception", "DescribeTopicPartitions.NextCursor_null_value", request_has("'Name': ''")),
+    ("for example with a negative size", r"Fetch\..*Records_value_empty", request_has("MaxBytes': -1")),
+    ("ListOffsets by time continues", r"ListOffsets\..*_value_value", lambda found: found.kafka == -1 and after("DeleteRecords")(found)),
+    ("ListOffsets for the maximum timestamp ignores", r"ListOffsets\..*_value_value", both(request_has("'Timestamp': -3"), after("DeleteRecords"))),
+    ("ShareFetch can return the records that it releases", r"ShareFetch\.Responses.*Records.*", request_has(r"'AcknowledgeTypes': \[(1, )?2")),
+    ("If `__share_group_state` cannot be created", r"\w+_timeout_value", lambda found: "'ErrorCode': 38" in str(found.ottla)),
+    ("has the partition counts of internal topics", r"StreamsGroupDescribe\..*Topics\.Partitions_value_value", lambda found: found.kafka == 0),
+    ("Kafka can lose the new one", r"DescribeUserScramCredentials\.Results(\.CredentialInfos)?_.*",
+     both(after(r"'Deletions': \[\{"), lambda found: len(found.kafka) < len(found.ottla))),
     ("AddPartitionsToTxn without transactions", "AddPartitionsToTxn_timeout_value", request_has(r"'Transactions': \[\]")),
     ("Produce with offset deltas that are not consecutive", r".*Records\.Crc_value_value", after("'defect': 'offsets'")),
     ("With `transaction.version` 0", r"(Produce|\w*Txn\w*)\..*ErrorCode_35_0", always),

@@ -49,7 +49,7 @@ ADMIN = {
     "ConfigOperation": ([0, 0, 0, 1], [2, 3, 4]),
     "IncludeDocumentation": ([False], [True]),
     "ResourceTypes": ([[], [2], [4, 8], [16, 32]], [[0], [64]]),
-    "Feature": (lambda g: ["unknown"] if g.version == 0 else [f"{name}.version" for name in "metadata kraft group transaction share streams".split()], [""]),
+    "Feature": (lambda g: ["unknown"] if g.version == 0 else [f"{name}.version" for name in ["metadata", "kraft", "group", "transaction", "share", "streams"]], [""]),
     "MaxVersionLevel": ([0, 1, 2, 27], [-1, 99]),
     "UpgradeType": ([1, 2, 3], [0, 4]),
     "EndpointType": ([1], [0, 2, 3]),

@@ -1,9 +1,11 @@
-"""Converts between record batches and their descriptions in steps and answers."""
+"""Converts between record batches or assignments and their descriptions in steps and answers."""
 
 import gzip
 import zlib
 
 from batches import HEADER, varint, with_header
+from jvm import KAFKA_HOME
+from kafka_codec import Schemas
 
 GZIP, CODEC_MASK = 1, 7
 DEFECTS = ["checksum", "count", "offsets", "magic", "truncated", "base offset", "max timestamp"]
@@ -23,9 +25,18 @@ def encode_batch(count, size, key, timestamp, attributes, producer=-1, epoch=-1,
     return bytes(batch[:-1] if defect == "truncated" else batch)
 
 
+def decode_assignment(data):
+    """Decodes an assignment of the consumer protocol, in which the order of the topics depends on their ids. Other bytes stay unchanged."""
+    schemas = Schemas(KAFKA_HOME / "libs", files=r".*/ConsumerProtocolAssignment\.json")
+    try:
+        return schemas.decode("ConsumerProtocolAssignment", 0, data[2:]) | {"Version": data[:2]}
+    except AssertionError:
+        return data
+
+
 def decode_batches(data):
     """Describes the complete batches. Clients ignore an incomplete one at the end."""
-    names = "Offset Length LeaderEpoch Magic Crc Attributes LastDelta Timestamp MaxTimestamp ProducerId Epoch Sequence Count".split()
+    names = ["Offset", "Length", "LeaderEpoch", "Magic", "Crc", "Attributes", "LastDelta", "Timestamp", "MaxTimestamp", "ProducerId", "Epoch", "Sequence", "Count"]
     batches = []
     while len(data) >= HEADER.size:
         batch = dict(zip(names, HEADER.unpack_from(data), strict=True))

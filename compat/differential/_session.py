@@ -16,7 +16,7 @@ import select
 import time
 from contextlib import closing
 
-from _records import decode_batches, encode_batch
+from _records import decode_assignment, decode_batches, encode_batch
 
 from kafka_codec import NIL
 
@@ -160,6 +160,8 @@ class Session:
         """Replaces the ids and times of a response with symbols, and removes the groups and other entries of earlier sequences."""
         if key == "Records" and isinstance(value, bytes):
             value = decode_batches(value)
+        if key.endswith("Assignment") and isinstance(value, bytes):
+            value = decode_assignment(value)
         if isinstance(value, dict):
             return {name: self._abstract(inner, name, step) for name, inner in value.items()}
         if isinstance(value, list):

@@ -50,8 +50,8 @@ NOTICEABLE = {
 }
 FORMATS = [*(["--release-version", version] for version in ("3.9", "4.0", "4.1", "4.2", "4.3")),
            *(["--feature", f"{name}.version=0"] for name in ("transaction", "group", "share", "streams", "eligible.leader.replicas"))]
-# These identify the node, need a plugin, or delay writes.
-NOT_GENERATED = re.compile(r"broker\.id|node\.id|remote\.log\.storage\.system\.enable|unstable\..*|.*\.linger\.ms")
+# These identify the node, need a plugin, delay writes, or fill the tmpfs of the campaign.
+NOT_GENERATED = re.compile(r"broker\.id|node\.id|remote\.log\.storage\.system\.enable|unstable\..*|.*\.linger\.ms|.*preallocate")
 
 
 @cache

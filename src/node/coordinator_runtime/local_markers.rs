@@ -104,7 +104,11 @@ impl MarkerWriter {
         }
         let now_ms = self.clock.now_ms();
         match marker.batch(now_ms) {
-            Ok(batch) => {
+            Ok(mut batch) => {
+                batch
+                    .header
+                    .set_timestamp_type(partition.client_rules().timestamp_type);
+                batch.header.crc = batch.header.compute_crc(&batch.body);
                 let appended = partition.append_queued(batch, marker.origin(), Acks::All, now_ms);
                 committed(partition, appended, deadline).boxed()
             }

@@ -60,6 +60,10 @@ impl GroupShard {
                 partitions,
             });
         }
+        if records.is_empty() && results.iter().any(|topic| !topic.partitions.is_empty()) {
+            // As in Kafka, the group exists even if all its offsets were rejected.
+            self.create_simple_group(&request.group_id, now);
+        }
         Outcome::write(records, token, Response::Offsets(results))
     }
 
@@ -258,6 +262,14 @@ impl GroupShard {
         splittable(records, token)
     }
 
+    /// Creates a classic group without members, unless a group has this id.
+    fn create_simple_group(&mut self, id: &str, now: Now) {
+        if !self.has_group(id) {
+            let id: std::sync::Arc<str> = id.into();
+            self.groups.insert(id.clone(), ClassicGroup::new(id, now.wall_ms));
+        }
+    }
+
     pub(crate) fn replay_offset(
         &mut self,
         offset: i64,
@@ -269,10 +281,7 @@ impl GroupShard {
         let Some(value) = value else {
             return self.offsets.remove(&key);
         };
-        if !self.has_group(&key.group) {
-            let id: std::sync::Arc<str> = key.group.as_str().into();
-            self.groups.insert(id.clone(), ClassicGroup::new(id, now.wall_ms));
-        }
+        self.create_simple_group(&key.group, now);
         let committed = Committed::from_record(offset, value);
         match producer_id {
             -1 => self.offsets.commit(key, committed),

@@ -90,6 +90,8 @@ impl GroupShard {
             state_epoch: group.epoch.saturating_add(1),
             start_offsets: BTreeMap::new(),
         };
+        let creates_group = group.details.states.is_none()
+            && altered.iter().any(|topic| topics.by_name(&topic.name).is_some());
         let mut results = Vec::with_capacity(altered.len());
         for topic in altered {
             let topic_image = topics.by_name(&topic.name);
@@ -109,7 +111,7 @@ impl GroupShard {
             results.push((topic.name, errors));
         }
         let mut records = Vec::new();
-        if !new_states.start_offsets.is_empty() {
+        if !new_states.start_offsets.is_empty() || creates_group {
             let mut states = group.details.states.clone().unwrap_or_default();
             states.start_initialization(&new_states.partitions(), topics);
             records.push(group.epoch_record(new_states.state_epoch, group.metadata_hash));

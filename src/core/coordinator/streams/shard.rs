@@ -95,7 +95,7 @@ impl GroupShard {
         let is_waiting = self.member_timers.is_running(Wait::FirstAssignment, id, id);
         let update = MemberUpdate {
             group,
-            is_new_group: new_group.is_some(),
+            is_new_group: new_group.is_some() && !self.groups.contains_key(id),
             topics: &self.topics,
             config,
             executor: self.config.executor,

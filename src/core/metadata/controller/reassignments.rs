@@ -129,10 +129,7 @@ fn cancel(
     partition: &Partition,
 ) -> Result<Option<Record>, Problem> {
     if !partition.is_reassigning() {
-        return Err(Problem::new(
-            ErrorCode::NoReassignmentInProgress,
-            "No partition reassignment is in progress.",
-        ));
+        return Err(Problem::new(ErrorCode::NoReassignmentInProgress, ""));
     }
     let rules = rules.of(image, topic);
     let mut change = rules.change(image, topic, index, partition);

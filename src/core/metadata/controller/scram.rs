@@ -90,6 +90,10 @@ fn check(image: &Image, change: &ScramChange) -> Result<(), Problem> {
         ScramChange::Set(record) if record.iterations > ITERATIONS_MAX => {
             refuse(ErrorCode::UnacceptableCredential, "Too many iterations")
         }
+        ScramChange::Set(record) if record.stored_key.is_empty() => refuse(
+            ErrorCode::UnacceptableCredential,
+            "Salted password must not be empty",
+        ),
         ScramChange::Remove { .. } | ScramChange::Set(_) => Ok(()),
     }
 }
@@ -115,6 +119,7 @@ mod tests {
             name: user.to_owned(),
             mechanism,
             iterations,
+            stored_key: vec![1].into(),
             ..UserScramCredentialRecord::default()
         })
     }

@@ -24,7 +24,7 @@ pub use header::{BatchError, BatchHeader, Codec, HEADER_BYTES, TimestampType, cr
 pub use legacy::LegacyHeader;
 pub use record::{Record, RecordHeader, RecordHeaders};
 pub use records::{Records, find_record, records, records_of_front, records_shared};
-pub use validate::{RecordError, ValidBatch, ValidationError, ValidationRules, validate};
+pub use validate::{RecordError, ValidBatch, ValidationError, ValidationRules, only_batch, validate};
 pub use views::{RecordView, visit_records};
 pub use work_budget::{AtOnce, LongWork, WorkBudget};
 

@@ -167,7 +167,7 @@ pub fn validate(
 
 /// Returns the header of the only batch, which must have magic 2. Like Kafka, removes an incomplete batch after it:
 /// some tools produce the unchanged bytes of a Fetch response, whose last batch may be truncated by the size limit.
-fn only_batch(batch: &mut Bytes) -> Result<BatchHeader, ValidationError> {
+pub fn only_batch(batch: &mut Bytes) -> Result<BatchHeader, ValidationError> {
     let header = BatchHeader::parse(batch).map_err(|error| malformed(&error))?;
     match batch.len().cmp(&header.size_bytes()) {
         std::cmp::Ordering::Equal => Ok(header),

@@ -1,7 +1,7 @@
 //! UpdateFeatures (57), versions 0-2: upgrades and downgrades finalized feature levels, all or none.
 //!
 //! Version 0 has a flag for downgrades instead of the upgrade type. Versions 0 and 1 return a result for each feature,
-//! version 2 only a top-level one. Duplicate features return INVALID_REQUEST.
+//! version 2 only a top-level one. Of several updates of a feature, the last one applies.
 
 use std::collections::HashSet;
 
@@ -55,13 +55,12 @@ async fn update(ctx: &Ctx, updates: Vec<FeatureUpdate>, validate_only: bool) -> 
 }
 
 fn updates(version: i16, requested: &[FeatureUpdateKey]) -> Result<Vec<FeatureUpdate>, Problem> {
-    let invalid = |message: String| Problem::new(ErrorCode::InvalidRequest, message);
     let mut seen = HashSet::new();
     let mut updates = Vec::with_capacity(requested.len());
-    for update in requested {
+    for update in requested.iter().rev() {
         let name = update.feature.to_string();
         if !seen.insert(name.clone()) {
-            return Err(invalid(format!("Feature {name} appears more than once.")));
+            continue;
         }
         let upgrade_type = match (version, update.allow_downgrade, update.upgrade_type) {
             (0, true, _) => UpgradeType::SafeDowngrade,
@@ -79,6 +78,7 @@ fn updates(version: i16, requested: &[FeatureUpdateKey]) -> Result<Vec<FeatureUp
             upgrade_type,
         });
     }
+    updates.reverse();
     Ok(updates)
 }
 

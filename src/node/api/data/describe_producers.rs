@@ -42,10 +42,11 @@ async fn describe(ctx: &Ctx, request: DescribeProducersRequest) -> DescribeProdu
         };
         let mut partitions = Vec::with_capacity(topic.partition_indexes.len());
         for index in topic.partition_indexes {
-            let producers = if is_allowed && described.insert((topic.name.clone(), index)) {
+            if !described.insert((topic.name.clone(), index)) {
+                continue;
+            }
+            let producers = if is_allowed {
                 producers(ctx, &image, &topic.name, index).await
-            } else if is_allowed {
-                Err(ErrorCode::InvalidRequest)
             } else if topic_name::problem(&topic.name).is_some() {
                 Err(ErrorCode::InvalidTopicException)
             } else {

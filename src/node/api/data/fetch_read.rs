@@ -10,7 +10,7 @@ use std::sync::Arc;
 
 use ottla_base::ErrorCode;
 use ottla_replica::remote::RemoteReader;
-use ottla_replica::{FollowerFetch, NewBatch, Partition, ReadBy, ReadRequest, ReplicaError};
+use ottla_replica::{FollowerFetch, NO_EPOCH, NewBatch, Partition, ReadBy, ReadRequest, ReplicaError};
 use ottla_storage::{Blocking, ReadBound, ReadError, ReadOptions, ReadResult};
 use ottla_wire::messages::FetchPartition;
 use tokio::time::Instant;
@@ -180,7 +180,9 @@ impl ReadPlan {
                 log_start_offset: partition.log_start_offset,
             };
             let leader_end = result.read.log_end_offset;
-            if let Err(error) = replica.follower_fetched(&fetch, leader_end, partition.current_leader_epoch) {
+            if let Err(error) =
+                replica.follower_fetched(&fetch, leader_end, partition.current_leader_epoch.max(NO_EPOCH))
+            {
                 read.bytes -= result.read.records_bytes();
                 read.must_respond = true;
                 *result = PartitionResult::failed(error.code());
@@ -245,32 +247,43 @@ impl ReadPlan {
         }
         let request = ReadRequest {
             options,
-            current_leader_epoch: partition.current_leader_epoch,
-            last_fetched_epoch: partition.last_fetched_epoch,
+            current_leader_epoch: partition.current_leader_epoch.max(NO_EPOCH),
+            last_fetched_epoch: partition.last_fetched_epoch.max(NO_EPOCH),
             leader_only: self.leader_only,
         };
         let found = match self.reader {
             Reader::Consumer { .. } => replica.read_or_wait(&request),
             Reader::Follower { .. } | Reader::Repair => replica.read(&request),
         };
+        if let Reader::Follower { replica_id, .. } = self.reader
+            && let Err(error) = replica.check_replica(replica_id)
+        {
+            replica.check_leader(request.current_leader_epoch)?;
+            return Err(if request.current_leader_epoch == NO_EPOCH {
+                ReplicaError::NotLeader
+            } else {
+                error
+            });
+        }
         let mut result = match found {
             Ok(found) => PartitionResult::new(found),
             Err(ReplicaError::Read(ReadError::Tiered)) => self.read_remote(replica, &options, read)?,
             Err(error) if matches!(self.reader, Reader::Repair) => return missing_for_repair(error),
             Err(error) => return Err(error),
         };
-        match &self.reader {
-            Reader::Consumer { location: None } | Reader::Repair => {}
-            Reader::Consumer {
-                location: Some(Location { rack, listener }),
-            } => {
-                result.preferred_replica = replica.preferred_replica(rack, listener, partition.fetch_offset);
-                if result.preferred_replica.is_some() {
-                    (result.read.slice, result.read.new_batch, result.read.downloaded) = (None, None, None);
-                }
-            }
-            Reader::Follower { replica_id, .. } => replica.check_replica(*replica_id)?,
+        if result.read.first_batch_too_large && max_bytes > 0 {
+            result.read.aborted = None;
         }
+        if let Reader::Consumer {
+            location: Some(Location { rack, listener }),
+        } = &self.reader
+        {
+            result.preferred_replica = replica.preferred_replica(rack, listener, partition.fetch_offset);
+            if result.preferred_replica.is_some() {
+                (result.read.slice, result.read.new_batch, result.read.downloaded) = (None, None, None);
+            }
+        }
+
         Ok(result)
     }
 

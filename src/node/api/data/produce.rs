@@ -18,7 +18,7 @@ use ottla_metadata::Image;
 use ottla_metadata::image::Topic;
 use ottla_replica::{Acks, NO_EPOCH};
 use ottla_storage::AppendOrigin;
-use ottla_storage::batch::{BatchHeader, Codec, LongWork, ValidationError, WorkBudget, validate};
+use ottla_storage::batch::{BatchHeader, Codec, LongWork, ValidationError, WorkBudget, only_batch, validate};
 use ottla_wire::TopicKey;
 use ottla_wire::messages::ProduceRequest;
 use smallvec::SmallVec;
@@ -75,18 +75,20 @@ impl Produce {
         let mut topic = Err(ErrorCode::UnknownTopicOrPartition);
         // The batch header, not the request, determines whether a batch is transactional.
         let mut has_transactional = false;
+        let mut has_unknown_magic = false;
         let acks = match request.acks {
             ACKS_NONE => ClientFlags::ACKS_NONE,
             ACKS_LEADER => ClientFlags::ACKS_LEADER,
             _ => ClientFlags::ACKS_ALL,
         };
-        for data in request.partitions {
+        for mut data in request.partitions {
             let before = produce.partitions.last();
             if before.is_none_or(|before| before.topic != data.topic) {
                 topic = writable(ctx, &image, &data.topic);
             }
-            // Treat a batch that cannot be parsed as not transactional. Its validation reports the error later.
-            let header = BatchHeader::parse(&data.records).ok();
+            let framed = only_batch(&mut data.records);
+            has_unknown_magic |= matches!(framed, Err(ValidationError::Corrupt));
+            let header = framed.as_ref().ok().copied();
             has_transactional |= header.is_some_and(|header| header.is_transactional());
             let summary = header.as_ref().map(|header| BatchSummary::of(header, acks));
             let pending =
@@ -96,16 +98,25 @@ impl Produce {
                 index: data.index,
                 state: match pending {
                     Ok(pending) => State::Pending(pending),
-                    Err(code) => State::Failed(code.into()),
+                    Err(code) => State::Failed(match framed {
+                        Err(error) if code == ErrorCode::InvalidRecord => refused(error, -1),
+                        _ => code.into(),
+                    }),
                 },
                 summary: summary.unwrap_or_default(),
             });
         }
         let may_write = |id: &str| ctx.authorize(Operation::Write, Resource::TransactionalId, id);
-        if has_transactional && !transactional_id.is_some_and(may_write) {
-            produce.fail_all(ErrorCode::TransactionalIdAuthorizationFailed);
+        if has_unknown_magic {
+            produce.fail_all(ErrorCode::CorruptMessage, Some("Invalid magic found in record"));
+        } else if has_transactional && !transactional_id.is_some_and(may_write) {
+            produce.fail_all(ErrorCode::TransactionalIdAuthorizationFailed, None);
         }
         produce
+    }
+
+    fn has_valid_acks(&self) -> bool {
+        matches!(self.acks, ACKS_NONE | ACKS_LEADER | ACKS_ALL)
     }
 
     fn pending_batch(
@@ -116,22 +127,27 @@ impl Produce {
         batch: Bytes,
         header: Option<BatchHeader>,
     ) -> Result<PendingBatch, ErrorCode> {
-        if !matches!(self.acks, ACKS_NONE | ACKS_LEADER | ACKS_ALL) {
+        let partition = partition_lookup::of_topic(ctx, topic, index);
+        if matches!(partition, Err(ErrorCode::UnknownTopicOrPartition)) {
+            return Err(ErrorCode::UnknownTopicOrPartition);
+        }
+        let header = header.ok_or(ErrorCode::InvalidRecord)?;
+        // As in Kafka, an error of the transaction verification takes precedence.
+        if !self.has_valid_acks() && !is_of_transaction(&header) {
             return Err(ErrorCode::InvalidRequiredAcks);
         }
         if is_internal_topic(&topic.name) && ctx.client_id() != ADMIN_CLIENT_ID {
             return Err(ErrorCode::InvalidTopicException);
         }
-        let partition = partition_lookup::of_topic(ctx, topic, index)?;
+        let partition = partition?;
         partition.check_leader(NO_EPOCH).map_err(|error| error.code())?;
-        let codec = header.map(|header| header.codec());
-        if codec == Some(Ok(Codec::Zstd)) && ctx.api_version < ZSTD_FROM {
+        if header.codec() == Ok(Codec::Zstd) && ctx.api_version < ZSTD_FROM {
             return Err(ErrorCode::UnsupportedCompressionType);
         }
         Ok(PendingBatch {
             partition,
             batch,
-            transactional: header.filter(is_of_transaction),
+            transactional: Some(header).filter(is_of_transaction),
             origin: AppendOrigin::Client,
         })
     }
@@ -147,7 +163,10 @@ impl Produce {
             };
             let found = (header.producer_id, header.producer_epoch);
             if *producer.get_or_insert(found) != found {
-                self.fail_all(ErrorCode::InvalidProducerIdMapping);
+                self.fail_all(
+                    ErrorCode::InvalidProducerIdMapping,
+                    Some("Transactional records contained more than one producer ID"),
+                );
                 return None;
             }
             targets.push(Target {
@@ -175,10 +194,12 @@ impl Produce {
 
     /// Stores the results of the verification, which are in the order of its targets.
     fn set_verified(&mut self, verified: Vec<Verified>, support: Support) {
+        let has_valid_acks = self.has_valid_acks();
         let states = self.partitions.iter_mut().map(|partition| &mut partition.state);
         let targets = states.filter(|state| state.transactional().is_some());
         for (state, verified) in targets.zip(verified) {
             match verified {
+                Ok(_) if !has_valid_acks => *state = State::Failed(ErrorCode::InvalidRequiredAcks.into()),
                 Ok(None) => {}
                 Ok(Some(guard)) => {
                     if let State::Pending(pending) = state {
@@ -190,9 +211,12 @@ impl Produce {
         }
     }
 
-    fn fail_all(&mut self, code: ErrorCode) {
+    fn fail_all(&mut self, code: ErrorCode, message: Option<&str>) {
         for partition in &mut self.partitions {
-            partition.state = State::Failed(code.into());
+            partition.state = State::Failed(Failure {
+                message: message.map(str::to_owned),
+                ..code.into()
+            });
         }
     }
 

@@ -34,7 +34,7 @@ pub fn handle(ctx: &Ctx, request: FindCoordinatorRequest) -> MaybeReady<FindCoor
         let mut coordinators = Vec::with_capacity(request.coordinator_keys.len());
         for key in request.coordinator_keys {
             let endpoint = find(&ctx, request.key_type, &key).await;
-            coordinators.push(coordinator(key, endpoint));
+            coordinators.push(coordinator(request.key_type, key, endpoint));
         }
         FindCoordinatorResponse::default().with_coordinators(coordinators)
     })
@@ -98,12 +98,13 @@ fn one(endpoint: Result<Endpoint, ErrorCode>, version: i16) -> FindCoordinatorRe
     }
 }
 
-fn coordinator(key: StrBytes, endpoint: Result<Endpoint, ErrorCode>) -> Coordinator {
+fn coordinator(key_type: i8, key: StrBytes, endpoint: Result<Endpoint, ErrorCode>) -> Coordinator {
     let error = endpoint.as_ref().err().copied().unwrap_or(ErrorCode::None);
     let (node_id, host, port) = address(endpoint);
     // Kafka sends a message for these errors only.
     let message = match error {
-        ErrorCode::ClusterAuthorizationFailed | ErrorCode::InvalidRequest => error.message(),
+        ErrorCode::ClusterAuthorizationFailed => error.message(),
+        ErrorCode::InvalidRequest if key_type != SHARE => error.message(),
         _ => "",
     };
     Coordinator::default()

@@ -8,6 +8,7 @@ use kafka_protocol::messages::join_group_request::JoinGroupRequestProtocol;
 use kafka_protocol::messages::join_group_response::JoinGroupResponseMember;
 use kafka_protocol::messages::{JoinGroupRequest, JoinGroupResponse};
 use ottla_base::{ErrorCode, Uuid};
+use ottla_config::{Settings, keys};
 use ottla_coordinator::command::{JoinGroup, Joined, JoinedMember, Protocol};
 
 use super::common::{client_host, copied, owned, owned_option};
@@ -22,6 +23,14 @@ pub fn handle(ctx: &Ctx, request: JoinGroupRequest) -> MaybeReady<JoinGroupRespo
     }
     if request.group_id.is_empty() {
         let joined = Joined::error(&request.member_id, ErrorCode::InvalidGroupId);
+        return MaybeReady::Now(response(joined, version));
+    }
+    // As in Kafka, a broker that is not the coordinator also rejects this.
+    let config = &ctx.node.config;
+    let timeouts =
+        config.get(keys::GROUP_MIN_SESSION_TIMEOUT_MS)..=config.get(keys::GROUP_MAX_SESSION_TIMEOUT_MS);
+    if !timeouts.contains(&request.session_timeout_ms) {
+        let joined = Joined::error(&request.member_id, ErrorCode::InvalidSessionTimeout);
         return MaybeReady::Now(response(joined, version));
     }
     let join = command(ctx, &request);
@@ -77,8 +86,8 @@ fn response(joined: Joined, version: i16) -> JoinGroupResponse {
         .with_protocol_type(joined.protocol_type.map(text))
         .with_protocol_name(match joined.protocol_name {
             // The protocol name is nullable from version 7 on.
-            None if version < 7 => Some(text("")),
-            name => name.map(text),
+            name if version < 7 => Some(text(name.unwrap_or_default())),
+            name => name.filter(|name| !name.is_empty()).map(text),
         })
         .with_leader(text(joined.leader))
         .with_skip_assignment(joined.skip_assignment)

@@ -15,18 +15,18 @@ use crate::{Ctx, MaybeReady};
 
 pub fn handle(ctx: &Ctx, request: Request) -> MaybeReady<Response> {
     let (error, message) = if !is_streams_protocol_enabled(ctx) {
-        (ErrorCode::UnsupportedVersion, "Streams groups are disabled.")
+        (ErrorCode::UnsupportedVersion, None)
     } else if !ctx.authorize(Operation::Read, Resource::Group, &request.group_id) {
-        (ErrorCode::GroupAuthorizationFailed, "Group authorization failed.")
+        (ErrorCode::GroupAuthorizationFailed, None)
     } else {
         (
             ErrorCode::UnsupportedVersion,
-            "The broker has no streams group topology description plugin configured.",
+            Some("The broker has no streams group topology description plugin configured."),
         )
     };
     MaybeReady::Now(Response {
         throttle_time_ms: 0,
         error_code: error.code(),
-        error_message: Some(message.to_owned()),
+        error_message: message.map(str::to_owned),
     })
 }

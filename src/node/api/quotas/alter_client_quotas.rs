@@ -16,14 +16,14 @@ use crate::{Ctx, MaybeReady};
 pub fn handle(ctx: &Ctx, request: AlterClientQuotasRequest) -> MaybeReady<AlterClientQuotasResponse> {
     let changes: Vec<QuotaChange> = request.entries.iter().map(change).collect();
     if let Err(problem) = ctx.check_cluster(Operation::AlterConfigs) {
-        return MaybeReady::Now(refused(changes, &problem));
+        return MaybeReady::Now(refused(&request.entries, &problem));
     }
     let ctx = ctx.clone();
     MaybeReady::later(async move {
         let unknown = unknown_hosts(&changes).await;
         let is_host = move |name: &str| !unknown.contains(name);
         let controller = &ctx.node.controller;
-        let requested = changes.clone();
+
         let written = controller.write(move |c, image, _now_ms| {
             c.alter_client_quotas(image, changes, is_host, request.validate_only)
         });
@@ -31,21 +31,24 @@ pub fn handle(ctx: &Ctx, request: AlterClientQuotasRequest) -> MaybeReady<AlterC
             Ok(results) => {
                 let results = results
                     .into_iter()
-                    .map(|(entity, result)| response_entry(&entity, result));
+                    .map(|(entity, result)| response_entry(entity.parts(), result));
                 AlterClientQuotasResponse::default().with_entries(results.collect())
             }
-            Err(code) => refused(requested, &Problem::new(code, code.name())),
+            Err(code) => refused(&request.entries, &Problem::new(code, code.name())),
         }
+    })
+}
+
+fn parts(entry: &EntryData) -> impl Iterator<Item = (String, Option<String>)> {
+    entry.entity.iter().map(|part| {
+        let name = part.entity_name.as_ref().map(|name| name.to_string());
+        (part.entity_type.to_string(), name)
     })
 }
 
 /// If an entity type occurs twice, the last one is used, as in Kafka.
 fn change(entry: &EntryData) -> QuotaChange {
-    let parts = entry.entity.iter().map(|part| {
-        let name = part.entity_name.as_ref().map(|name| name.to_string());
-        (part.entity_type.to_string(), name)
-    });
-    let parts: BTreeMap<String, Option<String>> = parts.collect();
+    let parts: BTreeMap<String, Option<String>> = parts(entry).collect();
     let quotas = entry.ops.iter();
     let quotas = quotas.map(|op| (op.key.to_string(), (!op.remove).then_some(op.value)));
     QuotaChange {
@@ -71,15 +74,15 @@ async fn unknown_hosts(changes: &[QuotaChange]) -> BTreeSet<String> {
     unknown
 }
 
-fn refused(changes: Vec<QuotaChange>, problem: &Problem) -> AlterClientQuotasResponse {
-    let responses = changes
-        .into_iter()
-        .map(|change| response_entry(&change.entity, Err(problem.clone())));
+fn refused(entries: &[EntryData], problem: &Problem) -> AlterClientQuotasResponse {
+    let responses = entries
+        .iter()
+        .map(|entry| response_entry(&parts(entry).collect::<Vec<_>>(), Err(problem.clone())));
     AlterClientQuotasResponse::default().with_entries(responses.collect())
 }
 
-fn response_entry(entity: &QuotaEntity, result: Result<(), Problem>) -> ResponseEntry {
-    let parts = entity.parts().iter().map(|(kind, name)| {
+fn response_entry(entity: &[(String, Option<String>)], result: Result<(), Problem>) -> ResponseEntry {
+    let parts = entity.iter().map(|(kind, name)| {
         EntityData::default()
             .with_entity_type(text(kind.as_str()))
             .with_entity_name(name.as_deref().map(text))

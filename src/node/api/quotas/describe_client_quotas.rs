@@ -26,7 +26,9 @@ pub fn handle(ctx: &Ctx, request: DescribeClientQuotasRequest) -> MaybeReady<Des
         }
         Err(problem) => DescribeClientQuotasResponse::default()
             .with_error_code(problem.code.code())
-            .with_error_message(message(&problem.message))
+            .with_error_message(
+                message(&problem.message).filter(|_| problem.code != ErrorCode::ClusterAuthorizationFailed),
+            )
             .with_entries(None),
     })
 }

@@ -11,7 +11,7 @@ use ottla_coordinator::request::DescribeShareGroups;
 
 use super::common::is_share_protocol_enabled;
 use crate::authorizer::{Operation, Resource};
-use crate::conversions::text;
+use crate::conversions::{error_message, text};
 use crate::groups::common::{owned, submit_by_partition};
 use crate::{Ctx, MaybeReady, operations};
 
@@ -52,7 +52,11 @@ pub fn handle(ctx: &Ctx, request: ShareGroupDescribeRequest) -> MaybeReady<Share
                     });
                     groups.extend(described);
                 }
-                Err(error) => groups.extend(group_ids.into_iter().map(|id| failed(id, error))),
+                Err(error) => groups.extend(
+                    group_ids
+                        .into_iter()
+                        .map(|id| failed(id, error).with_error_message(error_message(error))),
+                ),
             }
         }
         response(groups)

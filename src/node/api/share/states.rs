@@ -2,6 +2,7 @@
 //! local share coordinator shard of each partition handles it.
 
 use futures::future::join_all;
+use kafka_protocol::messages::ApiKey;
 use ottla_base::{ErrorCode, Uuid};
 use ottla_coordinator::records::share_state::ShareStateKey;
 use ottla_coordinator::request::Request;
@@ -56,7 +57,10 @@ pub fn submit_commands<Q: Request<StateOperation, Response>>(
     topics: ByPartition<Q>,
 ) -> impl Future<Output = ByPartition<Result<Q::Response, ErrorCode>>> + Send + use<Q> {
     let is_allowed = ctx.authorize_cluster(Operation::ClusterAction);
-    let is_whole = !group_id.is_empty() && topics.iter().all(|(_, partitions)| !partitions.is_empty());
+    // InitializeShareGroupState alone accepts topics without partitions.
+    let is_whole = !group_id.is_empty()
+        && (ctx.api_key == ApiKey::InitializeShareGroupState as i16
+            || topics.iter().all(|(_, partitions)| !partitions.is_empty()));
     let requested = topics.into_iter().filter(|_| is_whole || !is_allowed);
     let requested = requested.map(|(topic_id, partitions)| {
         let partitions = partitions.into_iter().map(|(partition, request)| {

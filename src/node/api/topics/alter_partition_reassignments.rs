@@ -37,6 +37,9 @@ pub fn handle(
             .with_responses(by_topic(refused.collect()));
         return MaybeReady::Now(response);
     }
+    if request.topics.is_empty() {
+        return MaybeReady::Now(AlterPartitionReassignmentsResponse::default());
+    }
     let requested = request.topics.iter().map(|topic| topic.partitions.len()).sum();
     if let Err(problem) = check_partition_count(&ctx.image(), requested) {
         let response = AlterPartitionReassignmentsResponse::default()

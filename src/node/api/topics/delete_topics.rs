@@ -42,13 +42,11 @@ fn requested_topics(request: DeleteTopicsRequest) -> Vec<DeleteTopicState> {
 }
 
 fn disabled(ctx: &Ctx, requested: &[DeleteTopicState]) -> Vec<DeletableTopicResult> {
-    let problem = match ctx.api_version {
-        ..3 => Problem::new(
-            ErrorCode::InvalidRequest,
-            "This version does not support disabled topic deletion.",
-        ),
-        _ => Problem::new(ErrorCode::TopicDeletionDisabled, "Topic deletion is disabled."),
+    let code = match ctx.api_version {
+        ..3 => ErrorCode::InvalidRequest,
+        _ => ErrorCode::TopicDeletionDisabled,
     };
+    let problem = Problem::new(code, "");
     requested
         .iter()
         .map(|topic| failed(topic.name.clone(), topic.topic_id, &problem))
@@ -90,21 +88,33 @@ fn resolve(permissions: &Permissions<'_>, image: &Image, requested: &[DeleteTopi
             Ok((_, id)) => (None, *id),
             Err(_) => (topic.name.clone(), topic.topic_id),
         };
-        let position = *positions.entry(key).or_insert(resolved.len());
+        let (position, earlier) = *positions.entry(key).or_insert((resolved.len(), topic));
         match resolved.get_mut(position) {
-            Some(first) => *first = Err(repeated(topic, one)),
+            Some(first) => *first = Err(repeated(topic, earlier, one)),
             None => resolved.push(one),
         }
     }
     resolved
 }
 
-fn repeated(requested: &DeleteTopicState, resolved: Resolved) -> DeletableTopicResult {
-    let (name, id) = match resolved {
-        Ok((name, id)) => (Some(name), id),
-        Err(_) => (requested.name.clone(), requested.topic_id),
-    };
-    failed(name, id, &invalid("Duplicate topic name."))
+fn repeated(
+    requested: &DeleteTopicState,
+    earlier: &DeleteTopicState,
+    resolved: Resolved,
+) -> DeletableTopicResult {
+    match resolved {
+        Ok((name, id)) if requested.name != earlier.name => failed(
+            Some(name),
+            id,
+            &invalid("The provided topic name maps to an ID that was already supplied."),
+        ),
+        _ if requested.name.is_none() => failed(None, requested.topic_id, &invalid("Duplicate topic id.")),
+        _ => failed(
+            requested.name.clone(),
+            requested.topic_id,
+            &invalid("Duplicate topic name."),
+        ),
+    }
 }
 
 fn resolve_one(permissions: &Permissions<'_>, image: &Image, requested: &DeleteTopicState) -> Resolved {

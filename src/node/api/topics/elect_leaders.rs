@@ -43,7 +43,13 @@ pub fn handle(ctx: &Ctx, request: ElectLeadersRequest) -> MaybeReady<ElectLeader
         let write =
             controller.write(move |c, image, _now_ms| c.elect_leaders(image, kind, partitions.as_deref()));
         match write.await {
-            Ok(results) => ElectLeadersResponse::default().with_replica_election_results(by_topic(results)),
+            Ok(results) => {
+                // As in Kafka, an election for all partitions also lists the topics that needed none.
+                let image = ctx.image();
+                let all = image.topics.iter().filter(|_| request.topic_partitions.is_none());
+                let results = by_topic(all.map(|topic| topic.name.clone()), results);
+                ElectLeadersResponse::default().with_replica_election_results(results)
+            }
             Err(error) => failed(ctx.api_version, &request, &Problem::new(error, String::new())),
         }
     })
@@ -59,8 +65,12 @@ fn requested_partitions(request: &ElectLeadersRequest) -> Option<Vec<TopicPartit
     Some(partitions.collect())
 }
 
-fn by_topic(results: Vec<ElectionResult>) -> Vec<ReplicaElectionResult> {
-    let mut topics: BTreeMap<Arc<str>, Vec<PartitionResult>> = BTreeMap::new();
+fn by_topic(
+    listed: impl IntoIterator<Item = Arc<str>>,
+    results: Vec<ElectionResult>,
+) -> Vec<ReplicaElectionResult> {
+    let mut topics: BTreeMap<Arc<str>, Vec<PartitionResult>> =
+        listed.into_iter().map(|name| (name, Vec::new())).collect();
     for (partition, result) in results {
         let entry = PartitionResult::default().with_partition_id(partition.partition);
         let entry = match result {
@@ -90,7 +100,7 @@ fn failed(version: i16, request: &ElectLeadersRequest, problem: &Problem) -> Ele
     };
     ElectLeadersResponse::default()
         .with_error_code(error.code())
-        .with_replica_election_results(by_topic(results.collect()))
+        .with_replica_election_results(by_topic([], results.collect()))
 }
 
 /// Keeps the response small: it lists the partitions only in version 0, and without error messages.

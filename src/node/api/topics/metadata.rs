@@ -2,7 +2,7 @@
 //!
 //! - A null list of topics (an empty one in version 0) selects all topics.
 //! - Topics can be requested by id from version 12 on. Versions 10 and 11 have the field, but Kafka rejects ids in
-//!   them.
+//!   them. If a request has an id, its topics without one are ignored.
 //! - A missing topic is created if the request and `auto.create.topics.enable` allow it. The response does not wait for
 //!   that: it contains UNKNOWN_TOPIC_OR_PARTITION, and the client retries.
 //! - Duplicate topics are returned once.
@@ -70,6 +70,9 @@ fn respond(ctx: &Ctx, mut request: MetadataRequest) -> MaybeReady<Response<Encod
         request.topics = request.topics.filter(|topics| !topics.is_empty());
     }
     if let Some(topics) = &mut request.topics {
+        if topics.iter().any(|topic| !topic.topic_id.is_nil()) {
+            topics.retain(|topic| !topic.topic_id.is_nil());
+        }
         let mut seen = HashSet::new();
         // The name of a topic with an id is ignored, so it must not make the entries distinct.
         topics.retain(|topic| {

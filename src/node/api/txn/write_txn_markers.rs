@@ -38,13 +38,13 @@ pub fn handle(ctx: &Ctx, request: WriteTxnMarkersRequest) -> MaybeReady<WriteTxn
 async fn write_all(writer: Option<&MarkerWriter>, markers: Vec<WritableTxnMarker>) -> BTreeMap<i64, Results> {
     let mut by_producer: BTreeMap<i64, Results> = BTreeMap::new();
     for marker in markers {
-        let results = by_producer.entry(marker.producer_id).or_default();
         let partitions = partitions(&marker);
         let errors = match writer {
             Some(writer) => writer.write(txn_marker(&marker), &partitions).await,
             None => vec![ErrorCode::ClusterAuthorizationFailed; partitions.len()],
         };
         for (partition, error) in partitions.iter().zip(errors) {
+            let results = by_producer.entry(marker.producer_id).or_default();
             let topic = results.entry(partition.topic.to_string()).or_default();
             topic.insert(partition.partition, error);
         }

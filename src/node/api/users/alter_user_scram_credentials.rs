@@ -62,15 +62,17 @@ fn refused(users: BTreeSet<String>, problem: &Problem) -> AlterUserScramCredenti
     AlterUserScramCredentialsResponse::default().with_results(results.collect())
 }
 
-/// If the mechanism is unknown, the record has no keys, and the controller rejects it.
+/// If the mechanism is unknown or the salted password is empty, the record has no keys, and the controller rejects it.
 fn record(upsertion: &ScramCredentialUpsertion) -> UserScramCredentialRecord {
     let mechanism = [Mechanism::Sha256, Mechanism::Sha512]
         .into_iter()
         .find(|mechanism| mechanism.code() == upsertion.mechanism);
-    let keys = mechanism.map(|mechanism| {
-        let salted = &upsertion.salted_password;
-        Credential::derive(String::new(), mechanism, salted, Vec::new(), 0)
-    });
+    let keys = mechanism
+        .filter(|_| !upsertion.salted_password.is_empty())
+        .map(|mechanism| {
+            let salted = &upsertion.salted_password;
+            Credential::derive(String::new(), mechanism, salted, Vec::new(), 0)
+        });
     let (stored_key, server_key) = keys
         .map(|keys| (keys.stored_key, keys.server_key))
         .unwrap_or_default();

@@ -10,7 +10,7 @@ use ottla_base::ErrorCode;
 use ottla_metadata::image::{Scram, ScramMechanism};
 
 use crate::authorizer::Operation;
-use crate::conversions::{message, text};
+use crate::conversions::text;
 use crate::{Ctx, MaybeReady};
 
 pub fn handle(
@@ -18,9 +18,9 @@ pub fn handle(
     request: DescribeUserScramCredentialsRequest,
 ) -> MaybeReady<DescribeUserScramCredentialsResponse> {
     if let Err(problem) = ctx.check_cluster(Operation::Describe) {
-        let (code, why) = (problem.code.code(), message(&problem.message));
+        let code = problem.code.code();
         let result = DescribeUserScramCredentialsResult::default();
-        let result = result.with_error_code(code).with_error_message(why.clone());
+        let result = result.with_error_code(code).with_error_message(None);
         let refused = DescribeUserScramCredentialsResponse::default().with_results(vec![
             result;
             request
@@ -28,7 +28,7 @@ pub fn handle(
                 .unwrap_or_default()
                 .len()
         ]);
-        return MaybeReady::Now(refused.with_error_code(code).with_error_message(why));
+        return MaybeReady::Now(refused.with_error_code(code).with_error_message(None));
     }
     let image = ctx.image();
     // Number of times that the request contains each user, to detect duplicates. A request without names selects all
@@ -73,7 +73,7 @@ fn describe(scram: &Scram, user: String, times: usize) -> DescribeUserScramCrede
     DescribeUserScramCredentialsResult::default()
         .with_user(text(user))
         .with_error_code(code.code())
-        .with_error_message(message(&why))
+        .with_error_message(Some(text(why)))
         .with_credential_infos(if code == ErrorCode::None {
             infos
         } else {

@@ -48,14 +48,8 @@ impl GroupShard {
         now: Now,
     ) -> Outcome<Self> {
         let classic = ClassicGroup::new(id.clone(), now.wall_ms);
-        let error = if !request.member_id.is_empty() {
-            ErrorCode::UnknownMemberId
-        } else if !classic.supports(&request.protocol_type, &request.protocols) {
-            ErrorCode::InconsistentGroupProtocol
-        } else {
-            ErrorCode::None
-        };
-        if error != ErrorCode::None {
+        if !request.member_id.is_empty() {
+            let error = ErrorCode::UnknownMemberId;
             return Outcome::respond(token, Response::Joined(Joined::error(&request.member_id, error)));
         }
         let mut records = tombstones;
