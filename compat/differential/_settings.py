@@ -13,7 +13,7 @@ REQUIRED = {
     "sasl.enabled.mechanisms": "PLAIN",
     "listener.name.sasl_plaintext.plain.sasl.jaas.config": 'org.apache.kafka.common.security.plain.PlainLoginModule required user_alice="secret";',
     # Retention, compaction and elections must not run in the middle of a sequence.
-    "log.initial.task.delay.ms": 86400000, "log.cleaner.backoff.ms": 86400000, "leader.imbalance.check.interval.seconds": 86400,
+    "log.initial.task.delay.ms": 86400000, "log.cleaner.enable": "false", "leader.imbalance.check.interval.seconds": 86400,
     # Metadata and replication must not wait for timers.
     "controller.quorum.append.linger.ms": 0, "replica.fetch.backoff.ms": 10, "replica.fetch.wait.max.ms": 100,
 }
@@ -27,7 +27,7 @@ OPTIONAL = {
     **PROMPT_GROUPS,
     **{f"{prefix}.{key}": 1 for prefix in INTERNAL_TOPICS.values() for key in ("num.partitions", "replication.factor")},
     "transaction.state.log.min.isr": 1, "share.coordinator.state.topic.min.isr": 1,
-    "log.cleaner.dedupe.buffer.size": 2 << 20, "broker.heartbeat.interval.ms": 500, "controlled.shutdown.enable": "false",
+    "broker.heartbeat.interval.ms": 500, "controlled.shutdown.enable": "false",
     "num.io.threads": 2, "num.network.threads": 1, "background.threads": 2, "group.coordinator.threads": 1,
     "delegation.token.secret.key": "secret",
 }

@@ -152,6 +152,12 @@ mod tests {
         let changes = vec![
             remove("missing", 1),
             set("alice", 1, 4096),
+            ScramChange::Set(UserScramCredentialRecord {
+                name: "empty".to_owned(),
+                mechanism: 1,
+                iterations: 4096,
+                ..UserScramCredentialRecord::default()
+            }),
             set("few", 1, 4095),
             set("many", 2, 16_385),
             set("other", 3, 4096),
@@ -163,6 +169,7 @@ mod tests {
         let expected = [
             entry("", ErrorCode::UnacceptableCredential),
             entry("alice", ErrorCode::None),
+            entry("empty", ErrorCode::UnacceptableCredential),
             entry("few", ErrorCode::UnacceptableCredential),
             entry("many", ErrorCode::UnacceptableCredential),
             entry("missing", ErrorCode::ResourceNotFound),

@@ -83,7 +83,7 @@ async fn verify(ctx: &Ctx, request: &TxnOffsetCommitRequest) -> Result<InTransac
         producer_epoch: request.producer_epoch,
         support: Support::of_txn_offset_commit(ctx.api_version),
         targets: vec![Target {
-            partition: partition.ok_or(ErrorCode::CoordinatorNotAvailable)?,
+            partition: partition.ok_or(ErrorCode::NotCoordinator)?,
             base_sequence: -1,
         }],
     };
