@@ -90,6 +90,10 @@ fn check(image: &Image, change: &ScramChange) -> Result<(), Problem> {
         ScramChange::Set(record) if record.iterations > ITERATIONS_MAX => {
             refuse(ErrorCode::UnacceptableCredential, "Too many iterations")
         }
+        ScramChange::Set(record) if record.stored_key.is_empty() => refuse(
+            ErrorCode::UnacceptableCredential,
+            "Salted password must not be empty",
+        ),
         ScramChange::Remove { .. } | ScramChange::Set(_) => Ok(()),
     }
 }
@@ -115,6 +119,7 @@ mod tests {
             name: user.to_owned(),
             mechanism,
             iterations,
+            stored_key: vec![1].into(),
             ..UserScramCredentialRecord::default()
         })
     }
@@ -147,6 +152,12 @@ mod tests {
         let changes = vec![
             remove("missing", 1),
             set("alice", 1, 4096),
+            ScramChange::Set(UserScramCredentialRecord {
+                name: "empty".to_owned(),
+                mechanism: 1,
+                iterations: 4096,
+                ..UserScramCredentialRecord::default()
+            }),
             set("few", 1, 4095),
             set("many", 2, 16_385),
             set("other", 3, 4096),
@@ -158,6 +169,7 @@ mod tests {
         let expected = [
             entry("", ErrorCode::UnacceptableCredential),
             entry("alice", ErrorCode::None),
+            entry("empty", ErrorCode::UnacceptableCredential),
             entry("few", ErrorCode::UnacceptableCredential),
             entry("many", ErrorCode::UnacceptableCredential),
             entry("missing", ErrorCode::ResourceNotFound),
