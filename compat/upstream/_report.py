@@ -23,10 +23,15 @@ class Reason:
     # A regular expression that the message of each failed run must contain.
     failure: str
     patterns: list
+    intermittent: bool
 
     @property
     def kind(self):
         return self.title.partition(":")[0]
+
+    @property
+    def may_pass(self):
+        return self.kind == "unreliable" or (self.kind == "fault" and self.intermittent)
 
 
 def read_reasons():
@@ -36,7 +41,7 @@ def read_reasons():
     reasons = []
     for title in sections.sections():
         section, where = sections[title], f"{EXPECTED_FAILURES}: [{title}]"
-        reason = Reason(title, section.get("failure"), section.get("tests", "").split())
+        reason = Reason(title, section.get("failure"), section.get("tests", "").split(), "intermittent" in section)
         if reason.kind not in KINDS or not reason.failure or not reason.patterns:
             raise SystemExit(f"{where} needs `failure`, `tests` and one of the kinds {', '.join(KINDS)}")
         if reason.kind == "difference" and not (section.get("entry") and section["entry"] in differences):
@@ -54,7 +59,7 @@ def unknown_patterns(patterns, tests):
 def judge(name, runs, reasons):
     """Returns (run, verdict, explanation) for each run of a test. A verdict is passed, skipped, unexpected or one of KINDS."""
     listed = [reason for reason in reasons if any(fnmatchcase(name, pattern) for pattern in reason.patterns)]
-    must_fail = any(reason.kind != "unreliable" for reason in listed)
+    must_fail = any(not reason.may_pass for reason in listed)
     has_failed = any(run["status"] == "failed" for run in runs)
 
     def verdict(run):

@@ -57,6 +57,7 @@ public final class BrokerView extends ServerView {
     public View logDirFailureChannel() {
         return new View() {
             public void maybeAddOfflineLogDir(String dir, String message, IOException cause) throws IOException { logManager().fail(dir); }
+            public boolean hasOfflineLogDir(String dir) { return !logManager().isLogDirOnline(dir); }
         };
     }
 

@@ -19,6 +19,8 @@ final class NodeMetrics {
 
     private final Node node;
     private final int port = Listeners.freePort();
+    private String page;
+    private long requestedNs;
 
     record Sample(String name, Map<String, String> labels, double value) {
         static Sample parse(String line) {
@@ -51,13 +53,24 @@ final class NodeMetrics {
 
     /** A stopped node has no samples. */
     List<Sample> scrape(String prefix) {
-        if (!node.isAlive()) {
-            return List.of();
+        return node.isAlive() ? pageSince(System.nanoTime()).lines().filter(line -> line.startsWith(prefix)).map(Sample::parse).toList() : List.of();
+    }
+
+    /** Threads that wait here share the next scrape. */
+    private synchronized String pageSince(long calledNs) {
+        if (page == null || requestedNs - calledNs < 0) {
+            long nowNs = System.nanoTime();
+            page = request();
+            requestedNs = nowNs;
         }
+        return page;
+    }
+
+    private String request() {
         try (Socket socket = new Socket("127.0.0.1", port)) {
             socket.setSoTimeout(20_000);
             socket.getOutputStream().write(Utils.utf8("GET /metrics HTTP/1.0\r\nHost: localhost\r\n\r\n"));
-            return Utils.utf8(socket.getInputStream().readAllBytes()).lines().filter(line -> line.startsWith(prefix)).map(Sample::parse).toList();
+            return Utils.utf8(socket.getInputStream().readAllBytes());
         } catch (IOException error) {
             throw new UncheckedIOException("Failed to read the metrics of node " + node.id, error);
         }

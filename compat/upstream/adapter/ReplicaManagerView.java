@@ -27,6 +27,11 @@ record ReplicaManagerView(BrokerView broker) implements View {
         Utils.sleep(broker.node.config.getLong("replica.high.watermark.checkpoint.interval.ms"));
     }
 
+    public long getLogEndOffsetLag(TopicPartition partition, long logEndOffset, boolean isFuture) {
+        LogView log = getLog(partition).orElseThrow();
+        return Math.max(0, (isFuture ? log.logEndOffset() : log.highWatermark()) - logEndOffset);
+    }
+
     public HostedPartition<?> getPartition(TopicPartition partition) {
         return onlinePartition(partition).<HostedPartition<?>>map(HostedPartition.Online::new).orElse(new HostedPartition.None<>());
     }
