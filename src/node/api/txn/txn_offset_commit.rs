@@ -75,15 +75,25 @@ fn refusal(ctx: &Ctx, request: &TxnOffsetCommitRequest) -> Option<ErrorCode> {
 /// Verifies that the group's partition is part of the transaction, and returns the transaction for the append.
 async fn verify(ctx: &Ctx, request: &TxnOffsetCommitRequest) -> Result<InTransaction, ErrorCode> {
     let index = ctx.node.groups.partition_for(&request.group_id);
-    let partition = ctx.node.replicas.by_name(CONSUMER_OFFSETS, index);
+    let support = Support::of_txn_offset_commit(ctx.api_version);
+    let Some(partition) = ctx.node.replicas.by_name(CONSUMER_OFFSETS, index) else {
+        // In Kafka, only the verification notices that the topic does not exist.
+        let is_unknown =
+            support.is_verified(&ctx.node) && ctx.image().partition(CONSUMER_OFFSETS, index).is_none();
+        return Err(if is_unknown {
+            ErrorCode::CoordinatorNotAvailable
+        } else {
+            ErrorCode::NotCoordinator
+        });
+    };
     let verification = Verification {
         node: ctx.node.clone(),
         transactional_id: request.transactional_id.clone(),
         producer_id: request.producer_id,
         producer_epoch: request.producer_epoch,
-        support: Support::of_txn_offset_commit(ctx.api_version),
+        support,
         targets: vec![Target {
-            partition: partition.ok_or(ErrorCode::NotCoordinator)?,
+            partition,
             base_sequence: -1,
         }],
     };

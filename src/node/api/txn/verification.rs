@@ -41,6 +41,15 @@ pub enum Support {
 }
 
 impl Support {
+    /// Returns whether this node verifies such requests.
+    pub fn is_verified(self, node: &Node) -> bool {
+        self == Self::AddsPartitions
+            || node
+                .replicas
+                .config()
+                .get(keys::TRANSACTION_PARTITION_VERIFICATION_ENABLE)
+    }
+
     pub fn of_produce(version: i16) -> Self {
         Self::since(version, 11)
     }
@@ -114,9 +123,8 @@ pub struct Verification {
 impl Verification {
     /// Starts the local check of whether the transaction is already open in each partition.
     pub fn check_locally(&self) -> LocalCheck {
-        let config = self.node.replicas.config();
         let adds_partitions = self.support == Support::AddsPartitions;
-        if !adds_partitions && !config.get(keys::TRANSACTION_PARTITION_VERIFICATION_ENABLE) {
+        if !self.support.is_verified(&self.node) {
             return LocalCheck(
                 self.targets
                     .iter()
