@@ -154,6 +154,8 @@ ACCEPTED = [
     ("JoinGroup with the same protocol twice", "JoinGroup.*", lambda found: any(repeats(step["request"].get("Protocols")) for step in found.steps)),
     ("the order of failed partitions in Fetch responses", "Fetch.Responses_value_value", lambda found: has_other_shape(found.kafka, found.ottla)),
     ("an unauthorized DescribeUserScramCredentials for all users", "DescribeUserScramCredentials_timeout_value", request_has("'Users': None")),
+    ("JoinGroup with an unknown member id", r"(Consumer|Streams)GroupHeartbeat\.MemberEpoch_value_value",
+     both(lambda found: found.kafka == 2 < found.ottla, after(r"GroupHeartbeat.*(LeaveGroup|'MemberEpoch': -1).*JoinGroup[^}]*'MemberId': '\w"))),
     ("Many error messages and the documentation of settings have other words", r".*(ErrorMessage|StatusDetail|Documentation)_value_value", always),
     ("with UNKNOWN_SERVER_ERROR because of an exception", r".*ErrorCode_-1_\d+", always),
     ("with UNKNOWN_SERVER_ERROR because of an exception", "DescribeTopicPartitions.NextCursor_null_value", request_has("'Name': ''")),
