@@ -7,7 +7,7 @@ from dataclasses import dataclass, field
 from functools import cache
 
 from _fields import FIELDS, GROUPS, TIME, TOPICS, TRANSACTIONS
-from _records import DEFECTS, GZIP
+from _record_batches import DEFECTS, GZIP
 from _settings import PROMPT_GROUPS, definitions
 
 from batches import CONTROL, TRANSACTIONAL

@@ -16,7 +16,7 @@ import select
 import time
 from contextlib import closing
 
-from _records import decode_assignment, decode_batches, encode_batch
+from _record_batches import decode_assignment, decode_batches, encode_batch
 
 from kafka_codec import NIL
 

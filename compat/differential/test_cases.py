@@ -37,6 +37,11 @@ def test_case(suite, cluster, path):
 
 
 @pytest.mark.ci
+def test_cases_exist():
+    assert CASES
+
+
+@pytest.mark.ci
 def test_accepted_differences_are_documented():
     page = " ".join((COMPAT.parent / "docs/using/differences.md").read_text().split())
     assert [words for words, _, _ in ACCEPTED if words not in page] == []
