@@ -183,7 +183,7 @@ fn docs_list_all_metrics() {
             "ottla_tiered_",
         ]
         .map(|part| family.name.contains(part));
-        if family.labels == ["group"] || is_of_event.contains(&true) {
+        if matches!(family.labels, ["group"] | ["user", "client_id"]) || is_of_event.contains(&true) {
             // These have samples only after an event or with TLS: see `groups::dead_letters`, `monitoring`, `quotas` and `tls`.
             // `compat/tiered` checks those of tiered topics.
             continue;
