@@ -76,11 +76,14 @@ public final class SpringApp {
         try (Consumer<String, String> consumer = consumers.createConsumer(SpringConfig.topic("reader"), null)) {
             // A member of a group rebalances when it loses its only broker, and then repeats the records after its last commit.
             consumer.assign(IntStream.range(0, 3).mapToObj(partition -> new TopicPartition(SpringConfig.topic("receipts"), partition)).toList());
-            // Each order has its own transaction, and the broker restarts meanwhile, so this takes long.
-            Check.eventually(Check.WAIT.multipliedBy(4), ORDERS + " receipts", () -> {
-                consumer.poll(Duration.ofMillis(100)).forEach(record -> receipts.add(record.value()));
-                return receipts.size() >= ORDERS;
-            });
+            // Each order has its own transaction, and the broker restarts meanwhile, so only the time without progress is limited.
+            while (receipts.size() < ORDERS) {
+                int before = receipts.size();
+                Check.eventually(Check.WAIT.multipliedBy(4), "more than " + before + " receipts", () -> {
+                    consumer.poll(Duration.ofMillis(100)).forEach(record -> receipts.add(record.value()));
+                    return receipts.size() > before;
+                });
+            }
             consumer.poll(Duration.ofSeconds(1)).forEach(record -> receipts.add(record.value()));
         }
         Check.equal(ORDERS, receipts.size(), "receipts");
