@@ -157,6 +157,8 @@ ACCEPTED = [
     ("JoinGroup with an unknown member id", r"(Consumer|Streams)GroupHeartbeat\.MemberEpoch_value_value",
      both(lambda found: found.kafka == 2 < found.ottla, after(r"GroupHeartbeat.*(LeaveGroup|'MemberEpoch': -1).*JoinGroup[^}]*'MemberId': '\w"))),
     ("Many error messages and the documentation of settings have other words", r".*(ErrorMessage|StatusDetail|Documentation)_value_value", always),
+    ("A denied change of a broker config has an error message", r"\w*AlterConfigs\..*ErrorMessage_null_value",
+     lambda found: found.ottla == "Cluster authorization failed."),
     ("with UNKNOWN_SERVER_ERROR because of an exception", r".*ErrorCode_-1_\d+", always),
     ("with UNKNOWN_SERVER_ERROR because of an exception", "DescribeTopicPartitions.NextCursor_null_value", request_has("'Name': ''")),
     ("for example with a negative size", r"Fetch\..*Records_value_empty", request_has("MaxBytes': -1")),

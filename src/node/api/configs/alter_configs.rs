@@ -40,7 +40,7 @@ fn requested_resource(resource: &AlterConfigsResource) -> RequestedResource {
 fn resource_response(
     (resource, outcome): (AlterConfigsResource, ResourceResult),
 ) -> AlterConfigsResourceResponse {
-    let (code, message) = error_fields(resource.resource_type, outcome);
+    let (code, message) = error_fields(outcome);
     AlterConfigsResourceResponse::default()
         .with_resource_type(resource.resource_type)
         .with_resource_name(resource.resource_name)

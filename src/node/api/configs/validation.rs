@@ -69,16 +69,9 @@ pub(super) fn alter<R: Send + 'static>(
 }
 
 /// Converts a result to the error code and message of both responses.
-pub(super) fn error_fields(kind: i8, outcome: ResourceResult) -> (i16, Option<StrBytes>) {
+pub(super) fn error_fields(outcome: ResourceResult) -> (i16, Option<StrBytes>) {
     match outcome {
         Ok(()) => (0, None),
-        // As in Kafka, this error has a message only for client metrics.
-        Err(error)
-            if error.message == ErrorCode::ClusterAuthorizationFailed.message()
-                && ConfigKind::from_code(kind) != Some(ConfigKind::ClientMetrics) =>
-        {
-            (error.code.code(), None)
-        }
         Err(error) => (error.code.code(), Some(StrBytes::from_string(error.message))),
     }
 }
