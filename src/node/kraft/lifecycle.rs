@@ -155,7 +155,7 @@ impl BrokerLifecycle {
     /// must not expire. Responses can be late because a controller in this process responds only after the node has
     /// applied all earlier metadata changes.
     ///
-    /// Some metadata changes cause an additional heartbeat: see [`Self::report_is_due`].
+    /// Some metadata changes cause an additional heartbeat: see `report_is_due`.
     pub async fn send_heartbeats(&self, dir_failures: &FailedDirs, report: impl Fn() -> ReplicaReport) {
         let mut was_fenced = true;
         let every = Duration::from_millis(self.identity.heartbeat_interval_ms);
