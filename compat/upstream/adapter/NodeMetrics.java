@@ -8,6 +8,7 @@ import java.util.List;
 import java.util.Map;
 import java.util.OptionalDouble;
 import java.util.Set;
+import java.util.concurrent.locks.ReentrantLock;
 import java.util.regex.Pattern;
 import org.apache.kafka.common.utils.Utils;
 
@@ -19,6 +20,7 @@ final class NodeMetrics {
 
     private final Node node;
     private final int port = Listeners.freePort();
+    private final ReentrantLock fairLock = new ReentrantLock(true);
     private String page;
     private long requestedNs;
 
@@ -57,13 +59,18 @@ final class NodeMetrics {
     }
 
     /** Threads that wait here share the next scrape. */
-    private synchronized String pageSince(long calledNs) {
-        if (page == null || requestedNs - calledNs < 0) {
-            long nowNs = System.nanoTime();
-            page = request();
-            requestedNs = nowNs;
+    private String pageSince(long calledNs) {
+        fairLock.lock();
+        try {
+            if (page == null || requestedNs - calledNs < 0) {
+                long nowNs = System.nanoTime();
+                page = request();
+                requestedNs = nowNs;
+            }
+            return page;
+        } finally {
+            fairLock.unlock();
         }
-        return page;
     }
 
     private String request() {
