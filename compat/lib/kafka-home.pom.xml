@@ -7,7 +7,7 @@
   <version>1</version>
   <properties>
     <kafka.version>4.4.0</kafka.version>
-    <!-- Only for the formatters of MirrorMaker 2, which itself runs with the jars of tools/kafka-4.3.pom.xml. -->
+    <!-- For some tests of upstream/, and for the formatters of MirrorMaker 2, which itself runs with the jars of tools/kafka-4.3.pom.xml. -->
     <mirror.version>4.3.1</mirror.version>
     <log4j.version>2.24.3</log4j.version>
   </properties>

@@ -17,7 +17,7 @@ from jvm import LOW_CPU_OPTIONS, TARGET
 
 # The tests of a batch share the setup of their class. Large classes are split, so that all JVMs have work until the end.
 BATCH_TESTS = 12
-# A JVM is killed after this time without an event. The longest timeout in Apache Kafka's tests is 600 s.
+# A JVM is killed after this time without an event.
 SILENCE_MAX_S = 660
 
 

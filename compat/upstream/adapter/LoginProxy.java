@@ -48,7 +48,7 @@ final class LoginProxy implements Closeable {
 
     private void relay(Connection client) throws IOException {
         try (client; Connection node = new Connection(nodePort)) {
-            // Nodes log in by themselves, which shows only after ApiVersions. A connection allows just one such request before its login.
+            // Other nodes send their own SaslHandshake after ApiVersions, so the proxy must not authenticate this connection yet.
             byte[] frame = client.read();
             for (; ByteBuffer.wrap(frame).getShort() == ApiKeys.API_VERSIONS.id; frame = client.read()) {
                 try (Connection other = new Connection(nodePort)) {

@@ -34,7 +34,7 @@ final class Node {
     private static final List<String> JAVA_PROPERTIES = List.of(
         "java.security.auth.login.config", "java.security.krb5.conf", "org.apache.kafka.sasl.oauthbearer.allowed.urls");
     private static final Pattern REFUSED_PLUGIN = Pattern.compile("(support|data of) the class \\S+|unsupported assignor \\S+");
-    /** Those of SIGKILL and SIGTERM. */
+    /** The exit codes after SIGKILL and SIGTERM. */
     private static final Set<Integer> ADAPTER_EXIT_CODES = Set.of(137, 143);
 
     final SharedServer shared;
