@@ -73,4 +73,4 @@ REFERENCE = Release("reference", version("kafka.version"), {
 # These artifacts were not available for the reference release.
 PREVIOUS = Release("previous", version("mirror.version"), {
     "kafka-clients-integration-tests": "clients", "connect-file": "file connectors", "connect-mirror": "MirrorMaker 2",
-    "kafka-streams-integration-tests": "Streams"})
+    "kafka-streams-integration-tests": "Streams", "kafka-test-common-runtime": "test kit"})

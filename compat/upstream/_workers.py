@@ -28,7 +28,8 @@ class Jvm:
         self.release = release
         self.scratch = tempfile.mkdtemp(prefix="upstream-", dir=os.environ.get("TMPDIR", "/dev/shm"))
         namespace = ["unshare", "--net", *(["--map-root-user"] if os.getuid() else []), "sh", "-c", 'ip link set lo up && exec "$@"', "-"]
-        java = ["java", "-Xms256m", "-Xmx1g", *LOW_CPU_OPTIONS, "-XX:+DisplayVMOutputToStderr", "-Xlog:disable", "-Duser.language=en", "-Duser.country=US",
+        java = ["java", "-Xms512m", "-Xmx1g", *LOW_CPU_OPTIONS, "-Xmn192m", "-XX:+DisplayVMOutputToStderr", "-Xlog:disable",
+                "-Duser.language=en", "-Duser.country=US",
                 f"-Djava.io.tmpdir={self.scratch}", f"-Dlog4j2.configurationFile={HERE / 'log4j2.properties'}",
                 f"-Dupstream.keys={TARGET / 'upstream-keys'}", "--add-exports=java.security.jgss/sun.security.krb5=ALL-UNNAMED",
                 *(f"--add-opens=java.base/java.{package}=ALL-UNNAMED" for package in ("lang", "util", "time"))]

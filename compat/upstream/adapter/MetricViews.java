@@ -6,6 +6,7 @@ import com.yammer.metrics.core.MetricName;
 import java.net.URLEncoder;
 import java.nio.charset.StandardCharsets;
 import java.util.HashMap;
+import java.util.List;
 import java.util.Locale;
 import java.util.Map;
 import java.util.stream.Collectors;
@@ -21,6 +22,7 @@ public final class MetricViews {
         kafka.controller ControllerStats UncleanLeaderElectionsPerSec
         kafka.controller KafkaController ActiveControllerCount GlobalPartitionCount GlobalTopicCount OfflinePartitionsCount PreferredReplicaImbalanceCount
         kafka.controller KafkaController LastAppliedRecordLagMs LastAppliedRecordOffset LastAppliedRecordTimestamp LastCommittedRecordOffset
+        kafka.controller KafkaController MetadataErrorCount
         kafka.network SocketServer ExpiredConnectionsKilledCount
         kafka.server BrokerTopicMetrics MessagesInPerSec BytesInPerSec BytesOutPerSec ReplicationBytesInPerSec ReplicationBytesOutPerSec
         kafka.server BrokerTopicMetrics InvalidMessageCrcRecordsPerSec
@@ -29,7 +31,7 @@ public final class MetricViews {
         kafka.server ReplicaManager LeaderCount PartitionCount OfflineReplicaCount UnderReplicatedPartitions UnderMinIsrPartitionCount AtMinIsrPartitionCount
         kafka.server ReplicaManager ReassigningPartitions PartitionsWithLateTransactionsCount ProducerIdCount
         kafka.server ReplicaManager IsrExpandsPerSec IsrShrinksPerSec FailedIsrUpdatesPerSec
-        kafka.server ShareGroupMetrics RecordAcknowledgementsPerSec
+        kafka.server ShareGroupMetrics RecordAcknowledgementsPerSec DeadLetterQueueRecordCount DeadLetterQueueTotalProduceRequestsPerSec
         """);
     /** Metrics of the registry of each node. */
     private static final Map<String, Name> NODE_NAMES = bySeries("""
@@ -38,14 +40,19 @@ public final class MetricViews {
         kafka.server group-coordinator-metrics num-partitions
         kafka.server Produce byte-rate throttle-time
         kafka.server Fetch byte-rate throttle-time
-        kafka.server Request request-time throttle-time
+        kafka.server Request request-time throttle-time exempt-request-time
         kafka.server LeaderReplication byte-rate
         kafka.server FollowerReplication byte-rate
         """);
 
     private record Name(String group, String type, String name) {
         String series() {
-            return String.join("_", group, type, name.replace("PerSec", "_total")).toLowerCase(Locale.ROOT).replaceAll("[.-]", "_");
+            String last = name.endsWith("PerSec") ? name.replace("PerSec", "_total") : isMeter() ? name + "_count" : name;
+            return String.join("_", group, type, last).toLowerCase(Locale.ROOT).replaceAll("[.-]", "_");
+        }
+
+        boolean isMeter() {
+            return name.endsWith("PerSec") || type.equals("ShareGroupMetrics");
         }
 
         /** Tests cast a value to the type that it has in Apache Kafka. */
@@ -74,10 +81,14 @@ public final class MetricViews {
             for (NodeMetrics.Sample sample : node.metrics.scrape("kafka_")) {
                 Name name = YAMMER_NAMES.get(sample.name());
                 if (name != null) {
-                    Class<?> type = name.name().endsWith("PerSec") ? Meter.class : Gauge.class;
+                    Class<?> type = name.isMeter() ? Meter.class : Gauge.class;
                     metrics.put(name.with(sample.labels()), StandIn.of(type, new Sum(sample.name(), sample.labels())));
                 }
             }
+        }
+        for (String request : List.of("Produce", "Fetch", "Metadata")) {
+            metrics.put(new Name("kafka.network", "RequestMetrics", "RequestBytes").with(Map.of("request", request)),
+                StandIn.of(Meter.class, new Sum("kafka_network_requestmetrics_requestbytes", Map.of("request", request, "quantile", "0.999"))));
         }
         // The tests of quotas only compare this metric with zero, so the number of throttled requests takes its place.
         Map.of("Produce", "Produce", "FetchConsumer", "Fetch").forEach((request, api) -> metrics.put(
@@ -93,7 +104,9 @@ public final class MetricViews {
             if (name != null) {
                 Map<String, String> tags = new HashMap<>();
                 sample.labels().forEach((label, value) -> tags.put(label.replace('_', '-'), label.equals("user") ? urlEncode(value) : value));
-                MetricValueProvider<Object> value = (config, nowMs) -> name.typed(node.metrics.sum(sample.name(), sample.labels()).orElse(Double.NaN));
+                // The tests of quotas read the throttle time after each record. With a scrape each time, they would stay below their quota.
+                long ageMaxMs = name.name().equals("throttle-time") ? 250 : 0;
+                MetricValueProvider<Object> value = (config, nowMs) -> name.typed(node.metrics.sum(sample.name(), sample.labels(), ageMaxMs).orElse(Double.NaN));
                 metrics.addMetric(metrics.metricName(name.name(), name.type(), tags), value);
             }
         }

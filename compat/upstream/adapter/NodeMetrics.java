@@ -44,7 +44,11 @@ final class NodeMetrics {
 
     /** The sum of the series with this name and at least these labels. Empty if there is none. */
     OptionalDouble sum(String name, Map<String, String> labels) {
-        return scrape(name).stream().filter(sample -> sample.name().equals(name) && sample.labels().entrySet().containsAll(labels.entrySet()))
+        return sum(name, labels, 0);
+    }
+
+    OptionalDouble sum(String name, Map<String, String> labels, long ageMaxMs) {
+        return scrape(name, ageMaxMs).stream().filter(sample -> sample.name().equals(name) && sample.labels().entrySet().containsAll(labels.entrySet()))
             .mapToDouble(Sample::value).reduce(Double::sum);
     }
 
@@ -55,14 +59,19 @@ final class NodeMetrics {
 
     /** A stopped node has no samples. */
     List<Sample> scrape(String prefix) {
-        return node.isAlive() ? pageSince(System.nanoTime()).lines().filter(line -> line.startsWith(prefix)).map(Sample::parse).toList() : List.of();
+        return scrape(prefix, 0);
+    }
+
+    private List<Sample> scrape(String prefix, long ageMaxMs) {
+        long sinceNs = System.nanoTime() - ageMaxMs * 1_000_000;
+        return node.isAlive() ? pageSince(sinceNs).lines().filter(line -> line.startsWith(prefix)).map(Sample::parse).toList() : List.of();
     }
 
     /** Threads that wait here share the next scrape. */
-    private String pageSince(long calledNs) {
+    private String pageSince(long sinceNs) {
         fairLock.lock();
         try {
-            if (page == null || requestedNs - calledNs < 0) {
+            if (page == null || requestedNs - sinceNs < 0) {
                 long nowNs = System.nanoTime();
                 page = request();
                 requestedNs = nowNs;

@@ -25,6 +25,7 @@ import net.bytebuddy.implementation.InvocationHandlerAdapter;
 import net.bytebuddy.implementation.MethodCall;
 import org.apache.kafka.common.message.ApiMessageType;
 import org.apache.kafka.common.test.api.ClusterConfig;
+import org.apache.kafka.connect.runtime.isolation.PluginDiscoveryMode;
 import org.apache.kafka.controller.QuorumController;
 import org.apache.kafka.raft.KafkaRaftClient;
 import org.apache.kafka.server.common.MetadataVersion;
@@ -49,6 +50,7 @@ public final class Patcher {
         advise(MetadataVersion.class, "latestTesting", ReleasedMetadataVersion.class).saveIn(hooks);
         advise(ClusterConfig.class, "metadataVersion", ReleasedMetadataVersion.class).saveIn(hooks);
         advise(ApiMessageType.class, "highestSupportedVersion", ReleasedApiVersion.class).saveIn(hooks);
+        advise(PluginDiscoveryMode.class, "reflectivelyScan", NoClassPathScan.class).saveIn(hooks);
         redefine(TestSslUtils.class).visit(MemberSubstitution.relaxed().method(named("genKeyPair"))
             .replaceWith(KeyPairs.class.getMethod("next", KeyPairGenerator.class)).on(named("generateKeyPair"))).make().saveIn(hooks);
 
@@ -108,6 +110,14 @@ public final class Patcher {
         @Advice.OnMethodEnter
         static void enter(@Advice.Argument(value = 0, readOnly = false) boolean includeUnstable) {
             includeUnstable = false;
+        }
+    }
+
+    /** Each Connect worker would scan all jars for seconds, only to verify that their manifests list all plugins. */
+    static final class NoClassPathScan {
+        @Advice.OnMethodExit
+        static void exit(@Advice.Return(readOnly = false) boolean scans) {
+            scans = false;
         }
     }
 

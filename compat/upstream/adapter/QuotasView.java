@@ -43,8 +43,12 @@ record QuotasView(Node node) implements View {
     record Clients(Node node, String key) implements View {
         /** Tests use the sensors only as locks while they read a metric. */
         public ClientSensors getOrCreateQuotaSensors(Session session, String clientId) {
-            Sensor lock = new Metrics().sensor("lock");
+            Sensor lock = exemptSensor();
             return new ClientSensors(Map.of(), lock, lock);
+        }
+
+        public Sensor exemptSensor() {
+            return new Metrics().sensor("lock");
         }
 
         public Quota quota(KafkaPrincipal principal, String clientId) {

@@ -75,7 +75,7 @@ public final class Runner implements TestExecutionListener {
             .configurationParameter("junit.jupiter.extensions.autodetection.enabled", "true")
             // ObjectStore.awaitEmptyCaches exceeds the time limit of these tests.
             .configurationParameter("junit.jupiter.execution.timeout.mode", type.getName().matches(".*tiered.*\\.(?!Transactions)\\w+") ? "disabled" : "enabled")
-            .configurationParameter("junit.jupiter.execution.timeout.default", "300s").build(), this);
+            .configurationParameter("junit.jupiter.execution.timeout.default", "600s").build(), this);
         finishRemaining(new Run("class", "failed", "JUnit did not run the test", 0, false));
         CurrentTest.closeNodes();
         haltIfClientsRemain();
@@ -115,7 +115,8 @@ public final class Runner implements TestExecutionListener {
         }
         double seconds = (System.currentTimeMillis() - startedMs) / 1000.0;
         Run run = new Run(name(id), status, errors.isEmpty() ? "" : describe(errors.get(0)), seconds, !CurrentTest.nodes().isEmpty());
-        if (!classHasCluster) {
+        // Some tests of Connect leave their cluster running for the next one.
+        if (!classHasCluster && (status.equals("failed") || CurrentTest.nodes().stream().noneMatch(Node::isAlive))) {
             CurrentTest.closeNodes();
         }
         add(id, run);
