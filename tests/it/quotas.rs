@@ -253,6 +253,38 @@ fn an_address_that_connects_too_often_is_cut_off_after_a_while() {
 }
 
 #[test]
+fn connections_beyond_the_delayed_closes_are_also_refused() {
+    let node = Node::start_with(&WINDOWS);
+    let mut admin = node.client();
+    let ip = [("ip", Some("127.0.0.1"))];
+    assert_eq!(set(&mut admin, &ip, "connection_creation_rate", Some(1.0)), 0);
+    let started = Instant::now();
+    let mut clients: Vec<Client> = (0..200).map(|_| node.client()).collect();
+    for client in &mut clients {
+        client.send(2, &ApiVersionsRequest::default());
+    }
+    let served = clients.iter_mut().filter_map(Client::receive_frame).count() as u64;
+    assert!(served <= 2 * (started.elapsed().as_secs() + 2), "{served}");
+    assert_eq!(set(&mut admin, &ip, "connection_creation_rate", None), 0);
+    assert_eq!(
+        node.client().call(2, &ApiVersionsRequest::default()).error_code,
+        0
+    );
+}
+
+#[test]
+fn responses_without_records_count_towards_the_byte_rate() {
+    let node = Node::start_with(&WINDOWS);
+    let mut client = node.client();
+    let topic = create_topic(&mut client, "t");
+    assert_eq!(
+        set(&mut client, &[("user", None)], "consumer_byte_rate", Some(1.0)),
+        0
+    );
+    assert!(fetch(&mut client, &topic).1 > 0);
+}
+
+#[test]
 fn quotas_are_described_as_they_were_set() {
     let node = Node::start();
     let mut client = node.client();

@@ -87,6 +87,22 @@ fn auto_create(client: &mut Client, topic: &str) -> MetadataResponseTopic {
 }
 
 #[test]
+fn more_auto_creations_than_the_limit_succeed_after_retries() {
+    let at = free_address();
+    let mut controller = controller_with(&at, "controller", &[]);
+    let broker = join_with(&at, "2", &[]);
+    let (client, mut missing) = (&mut broker.client(), Vec::from_iter(0..260));
+    let mut count_missing = || {
+        missing.retain(|number| describe(client, &format!("t{number}"), true).error_code != 0);
+        missing.len()
+    };
+    controller.close();
+    assert_eq!(count_missing(), 260);
+    controller.try_start().unwrap();
+    until("all topics exist", || count_missing() == 0);
+}
+
+#[test]
 fn metadata_version_0_omits_offline_replicas() {
     let at = free_address();
     let leader = controller_with(&at, "broker,controller", &[]);

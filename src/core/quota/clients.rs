@@ -38,6 +38,7 @@ pub struct ClientQuotas {
     fetched_bytes: Quota<ClientRate>,
     request_time: Quota<ClientRate>,
     partition_changes: Quota<TokenBucket>,
+    exempt_time: Mutex<WindowedRate>,
 }
 
 /// Limits of each quota type.
@@ -58,6 +59,7 @@ impl ClientQuotas {
             fetched_bytes: Quota::new(windows),
             request_time: Quota::new(windows),
             partition_changes: Quota::new(changes),
+            exempt_time: Mutex::default(),
         }
     }
 
@@ -97,17 +99,34 @@ impl ClientQuotas {
         let wait_ms = quota.with(client, now_ms, |meter, applicable| {
             meter.set_entity(&applicable);
             meter.rate.record(quota.windows, amount, now_ms);
-            let wait_ms = meter
-                .rate
-                .wait_ms(quota.windows, applicable.limit, now_ms)
-                .min(wait_ms_max);
-            if wait_ms > 0 {
-                meter.throttled_requests.record(quota.windows, 1.0, now_ms);
-                meter.throttle_ms.record(quota.windows, wait_ms as f64, now_ms);
-            }
-            wait_ms
+            meter.rate.wait_ms(quota.windows, applicable.limit, now_ms)
         });
-        wait_ms.unwrap_or(0)
+        wait_ms.unwrap_or(0).min(wait_ms_max)
+    }
+
+    /// Adds a throttle time to the metrics of the quota that has determined it.
+    pub fn record_throttle(&self, measured: Measured, client: Client<'_>, wait_ms: i64, now_ms: i64) {
+        let quota = self.rate(measured);
+        quota.with(client, now_ms, |meter, _| {
+            meter.throttled_requests.record(throttle_windows(), 1.0, now_ms);
+            meter
+                .throttle_ms
+                .record(throttle_windows(), wait_ms as f64, now_ms);
+        });
+    }
+
+    /// Records the time of a request that no quota applies to, in the unit of [`Measured::RequestTime`].
+    pub fn record_exempt_time(&self, amount: f64, now_ms: i64) {
+        self.exempt_time
+            .lock()
+            .record(self.request_time.windows, amount, now_ms);
+    }
+
+    /// Returns the time of these requests in the last windows, in percent of one thread.
+    pub fn exempt_time(&self, now_ms: i64) -> f64 {
+        self.exempt_time
+            .lock()
+            .per_second(self.request_time.windows, now_ms)
     }
 
     /// Returns the usage of the entities that have a quota and were active in the last windows, by user and client id.
@@ -189,6 +208,11 @@ const REPORTED_ENTITIES_MAX: usize = 500;
 /// Entities with longer names have no metrics. This bounds the memory of a meter.
 const ENTITY_BYTES_MAX: usize = 512;
 
+/// The default windows of Kafka's metrics. A throttle time can be longer than the windows of its quota.
+fn throttle_windows() -> Windows {
+    Windows::new(2, 30)
+}
+
 /// The rate of one entity, with the data for its metrics.
 #[derive(Default)]
 struct ClientRate {
@@ -210,15 +234,15 @@ impl ClientRate {
     fn usage(&mut self, windows: Windows, now_ms: i64) -> QuotaUsage {
         QuotaUsage {
             per_second: self.rate.per_second(windows, now_ms),
-            throttle_ms: self.throttle_ms.per_second(windows, now_ms)
-                / self.throttled_requests.per_second(windows, now_ms),
+            throttle_ms: self.throttle_ms.per_second(throttle_windows(), now_ms)
+                / self.throttled_requests.per_second(throttle_windows(), now_ms),
         }
     }
 }
 
 impl Meter for ClientRate {
     fn is_idle(&self, windows: Windows, now_ms: i64) -> bool {
-        self.rate.is_idle(windows, now_ms)
+        self.rate.is_idle(windows, now_ms) && self.throttle_ms.is_idle(throttle_windows(), now_ms)
     }
 }
 
@@ -313,9 +337,11 @@ mod tests {
             quotas.record(Measured::ProducedBytes, Client { client_id, ..BOB }, 1e3, 0);
         }
         quotas.record(Measured::ProducedBytes, ALICE, 100.0, 0);
+        quotas.record_throttle(Measured::ProducedBytes, ALICE, 90_000, 0);
         let usage = quotas.usage(Measured::ProducedBytes, 0);
         assert_eq!(usage.len(), REPORTED_ENTITIES_MAX);
         assert!(usage.keys().any(|(user, _)| user == "alice"));
+        assert_eq!(quotas.usage(Measured::ProducedBytes, 50_000).len(), 1);
     }
 
     #[test]

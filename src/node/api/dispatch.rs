@@ -135,9 +135,15 @@ impl Dispatch {
             response = request.complete(response);
         }
         Ok(match started {
-            Some(started) => {
-                request_metrics::record_when_ready(&self.node, row, version, connection, started, response)
-            }
+            Some(started) => request_metrics::record_when_ready(
+                &self.node,
+                row,
+                version,
+                connection,
+                started,
+                frame_bytes,
+                response,
+            ),
             None => response,
         })
     }

@@ -1,4 +1,4 @@
-//! Number and duration of requests by API and version, like Kafka's RequestMetrics.
+//! Number, duration and size of requests by API and version, like Kafka's RequestMetrics.
 //!
 //! Each request costs one addition to a counter that few threads share. Only every sixteenth Produce and Fetch request
 //! is timed, because reading the clock is more expensive than counting.
@@ -47,23 +47,24 @@ const fn first_counters() -> [usize; ROWS.len() + 1] {
     first
 }
 
-/// Part of the request duration.
+/// Property of requests that has a histogram.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Part {
-    Total,
+pub enum Quantity {
+    TotalTime,
     /// Time until the response is ready or the request starts to wait for replicas, records or other group members.
-    Local,
+    LocalTime,
     /// Time that the request waits for replicas, records or other group members.
-    Remote,
+    RemoteTime,
+    RequestBytes,
 }
 
-const PARTS: usize = 3;
+const QUANTITIES: usize = 4;
 
 pub struct RequestMetrics {
     pub failures: RequestFailures,
     pub events: EventCounts,
     stripes: [Stripe; STRIPES],
-    times: [OnceLock<Box<[Times; PARTS]>>; NAMES],
+    histograms: [OnceLock<Box<[Histogram; QUANTITIES]>>; NAMES],
     started_at: Instant,
 }
 
@@ -99,7 +100,7 @@ impl Default for RequestMetrics {
             failures: RequestFailures::default(),
             events: EventCounts::default(),
             stripes: std::array::from_fn(|_| Stripe(std::array::from_fn(|_| AtomicU64::new(0)))),
-            times: std::array::from_fn(|_| OnceLock::new()),
+            histograms: std::array::from_fn(|_| OnceLock::new()),
             started_at: Instant::now(),
         }
     }
@@ -179,32 +180,34 @@ impl RequestMetrics {
         of_clients.map(|count| count.count).sum()
     }
 
-    fn timed(&self, name: usize, local: Duration, remote: Duration) {
-        let parts = self.times[name].get_or_init(Box::default);
+    fn timed(&self, name: usize, local: Duration, remote: Duration, request_bytes: usize) {
+        let histograms = self.histograms[name].get_or_init(Box::default);
         let since_start = self.started_at.elapsed();
-        for (part, took) in [
-            (Part::Total, local + remote),
-            (Part::Local, local),
-            (Part::Remote, remote),
+        let (local_us, remote_us) = (local.as_micros() as u64, remote.as_micros() as u64);
+        for (quantity, value) in [
+            (Quantity::TotalTime, local_us + remote_us),
+            (Quantity::LocalTime, local_us),
+            (Quantity::RemoteTime, remote_us),
+            (Quantity::RequestBytes, request_bytes as u64),
         ] {
-            parts[part as usize].record(took, since_start);
+            histograms[quantity as usize].record(value, since_start);
         }
     }
 
-    /// Returns the given quantiles of the durations of each timed API, in milliseconds.
-    pub fn quantiles(&self, part: Part, shares: &[f64]) -> Vec<(&'static str, Vec<f64>)> {
+    /// Returns the given quantiles for each timed API, in microseconds or bytes.
+    pub fn quantiles(&self, quantity: Quantity, shares: &[f64]) -> Vec<(&'static str, Vec<f64>)> {
         let name = |at: usize| match ROWS.get(at) {
             Some(row) => row.name,
             None => FETCH_NAMES[at - ROWS.len()],
         };
-        let timed = self.times.iter().enumerate();
+        let timed = self.histograms.iter().enumerate();
         timed
-            .filter_map(|(at, times)| Some((name(at), times.get()?[part as usize].quantiles(shares))))
+            .filter_map(|(at, all)| Some((name(at), all.get()?[quantity as usize].quantiles(shares))))
             .collect()
     }
 }
 
-fn is_for_replica(row: &Row, connection: &ConnectionInfo) -> bool {
+pub(super) fn is_for_replica(row: &Row, connection: &ConnectionInfo) -> bool {
     // On controller listeners, only other nodes fetch: they replicate the metadata log.
     row.key == FETCH_KEY
         && (connection.listener.is_controller || connection.is_replica.load(Ordering::Relaxed))
@@ -217,6 +220,7 @@ pub(super) fn record_when_ready(
     version: i16,
     connection: &ConnectionInfo,
     started: Instant,
+    request_bytes: usize,
     response: MaybeReady<Response>,
 ) -> MaybeReady<Response> {
     let kind = if row.key == FETCH_KEY {
@@ -233,7 +237,7 @@ pub(super) fn record_when_ready(
     response.map(move |response| {
         let remote = started.elapsed().saturating_sub(local);
         for name in [Some(row.key as usize), kind].into_iter().flatten() {
-            node.meters.timed(name, local, remote);
+            node.meters.timed(name, local, remote, request_bytes);
         }
         if let Some(counters) = counters {
             counters.record_produce_time((local + remote).as_micros() as u64);
@@ -243,18 +247,18 @@ pub(super) fn record_when_ready(
     })
 }
 
-/// Histogram of request durations in microseconds, with eight buckets per power of two. In every minute with requests,
+/// Histogram with eight buckets per power of two. In every minute with requests,
 /// the previous counts are halved, so that the quantiles reflect the last minutes.
-struct Times {
+struct Histogram {
     buckets: [AtomicU32; BUCKETS],
     minute: AtomicU64,
 }
 
 const EIGHTHS: usize = 8;
-/// Covers durations up to a day.
+/// Covers the microseconds of a day.
 const BUCKETS: usize = 36 * EIGHTHS;
 
-impl Default for Times {
+impl Default for Histogram {
     fn default() -> Self {
         Self {
             buckets: std::array::from_fn(|_| AtomicU32::new(0)),
@@ -263,8 +267,8 @@ impl Default for Times {
     }
 }
 
-impl Times {
-    fn record(&self, took: Duration, since_start: Duration) {
+impl Histogram {
+    fn record(&self, value: u64, since_start: Duration) {
         let minute = since_start.as_secs() / 60;
         if self.minute.fetch_max(minute, Ordering::Relaxed) < minute {
             for bucket in &self.buckets {
@@ -272,8 +276,7 @@ impl Times {
                 bucket.fetch_sub(count - count / 2, Ordering::Relaxed);
             }
         }
-        let us = u64::try_from(took.as_micros()).unwrap_or(u64::MAX);
-        if let Some(bucket) = self.buckets.get(bucket_of(us)) {
+        if let Some(bucket) = self.buckets.get(bucket_of(value)) {
             bucket.fetch_add(1, Ordering::Relaxed);
         }
     }
@@ -291,24 +294,24 @@ impl Times {
                 below += f64::from(*count);
                 below > 0.0 && below >= all * share
             });
-            bucket.map_or(f64::NAN, |bucket| middle_us(bucket) / 1000.0)
+            bucket.map_or(f64::NAN, |bucket| middle(bucket))
         };
         shares.iter().map(quantile).collect()
     }
 }
 
-fn bucket_of(us: u64) -> usize {
-    match us {
-        0..8 => us as usize,
+fn bucket_of(value: u64) -> usize {
+    match value {
+        0..8 => value as usize,
         _ => {
-            let power = us.ilog2() as usize;
-            let eighth = (us >> (power - 3)) as usize % EIGHTHS;
+            let power = value.ilog2() as usize;
+            let eighth = (value >> (power - 3)) as usize % EIGHTHS;
             ((power - 2) * EIGHTHS + eighth).min(BUCKETS - 1)
         }
     }
 }
 
-fn middle_us(bucket: usize) -> f64 {
+fn middle(bucket: usize) -> f64 {
     match bucket {
         0..8 => bucket as f64,
         _ => {
@@ -368,43 +371,53 @@ mod tests {
     #[test]
     fn buckets_are_no_wider_than_an_eighth_and_follow_each_other() {
         let mut last = 0;
-        for us in (0..100_000).chain([1 << 20, (1 << 35) + 7, u64::MAX]) {
-            let bucket = bucket_of(us);
-            assert!(bucket == last || bucket == last + 1 || us >= 100_000, "{us}");
+        for value in (0..100_000).chain([1 << 20, (1 << 35) + 7, u64::MAX]) {
+            let bucket = bucket_of(value);
+            assert!(
+                bucket == last || bucket == last + 1 || value >= 100_000,
+                "{value}"
+            );
             last = bucket;
-            let off = (middle_us(bucket) - us as f64).abs();
-            assert!(us > 1 << 36 || off <= us as f64 / 15.0 + 0.001, "{us}: {off}");
+            let off = (middle(bucket) - value as f64).abs();
+            assert!(
+                value > 1 << 36 || off <= value as f64 / 15.0 + 0.001,
+                "{value}: {off}"
+            );
         }
     }
 
     #[test]
     fn a_request_that_waits_has_two_parts() {
         let meters = RequestMetrics::default();
-        meters.timed(0, Duration::from_millis(2), Duration::from_millis(30));
-        let near = |part, ms: f64| {
-            let quantiles = meters.quantiles(part, &[0.5]);
+        meters.timed(0, Duration::from_millis(2), Duration::from_millis(30), 500);
+        let near = |quantity, value: f64| {
+            let quantiles = meters.quantiles(quantity, &[0.5]);
             let [(name, times)] = &quantiles[..] else {
                 panic!("{quantiles:?}")
             };
             assert_eq!(*name, "Produce");
-            assert!((times[0] - ms).abs() <= ms / 15.0, "{part:?}: {times:?}");
+            assert!(
+                (times[0] - value).abs() <= value / 15.0,
+                "{quantity:?}: {times:?}"
+            );
         };
-        near(Part::Total, 32.0);
-        near(Part::Local, 2.0);
-        near(Part::Remote, 30.0);
+        near(Quantity::TotalTime, 32_000.0);
+        near(Quantity::LocalTime, 2000.0);
+        near(Quantity::RemoteTime, 30_000.0);
+        near(Quantity::RequestBytes, 500.0);
     }
 
     #[test]
     fn histograms_cover_the_last_minutes() {
-        let times = Times::default();
+        let times = Histogram::default();
         let second = Duration::from_secs;
         for _ in 0..100 {
-            times.record(Duration::from_millis(100), second(1));
+            times.record(100, second(1));
         }
         let near = |found: f64, ms: f64| (found - ms).abs() <= ms / 15.0;
         assert!(near(times.quantiles(&[0.5])[0], 100.0));
         for minute in 1..=8 {
-            times.record(Duration::from_millis(2), second(60 * minute));
+            times.record(2, second(60 * minute));
         }
         let [half, nearly_all] = times.quantiles(&[0.5, 0.999])[..] else {
             panic!("two")

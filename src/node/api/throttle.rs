@@ -10,7 +10,6 @@
 
 use std::future::poll_fn;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicI64, Ordering};
 use std::time::{Duration, Instant};
 
 use futures::FutureExt;
@@ -20,6 +19,8 @@ use ottla_quota::{Client, Measured};
 use ottla_wire::Next;
 use parking_lot::Mutex;
 
+use super::authorizer::Operation;
+use super::request_metrics::is_for_replica;
 use super::table::{Class, Row};
 use super::{Ctx, MaybeReady, Response};
 
@@ -27,8 +28,15 @@ use super::{Ctx, MaybeReady, Response};
 pub struct Usage {
     request_bytes: usize,
     stopwatch: Mutex<Stopwatch>,
-    /// End of the throttle time requested by the handler.
-    waits_until_ms: AtomicI64,
+    throttle: Mutex<Throttle>,
+}
+
+/// The longest throttle time of all quotas.
+#[derive(Clone, Copy, Default)]
+struct Throttle {
+    until_ms: i64,
+    /// `None` for partition mutations.
+    cause: Option<Measured>,
 }
 
 #[derive(Default)]
@@ -42,7 +50,7 @@ impl Usage {
         Self {
             request_bytes,
             stopwatch: Mutex::default(),
-            waits_until_ms: AtomicI64::new(0),
+            throttle: Mutex::default(),
         }
     }
 
@@ -57,19 +65,25 @@ impl Usage {
         result
     }
 
-    /// Returns the thread time since the last call.
-    fn lap(&self) -> Duration {
+    /// Returns the thread time since the last call, in percent of a second.
+    fn lap(&self) -> f64 {
         let mut stopwatch = self.stopwatch.lock();
         let running = stopwatch.running_since.as_mut().map(|since| {
             let until = Instant::now();
             until - std::mem::replace(since, until)
         });
-        std::mem::take(&mut stopwatch.counted) + running.unwrap_or_default()
+        (std::mem::take(&mut stopwatch.counted) + running.unwrap_or_default()).as_secs_f64() * 100.0
     }
 
-    fn wait(&self, wait_ms: i64, now_ms: i64) {
-        self.waits_until_ms
-            .fetch_max(now_ms.saturating_add(wait_ms), Ordering::Relaxed);
+    fn wait(&self, cause: Option<Measured>, wait_ms: i64, now_ms: i64) {
+        let (mut throttle, until_ms) = (self.throttle.lock(), now_ms.saturating_add(wait_ms));
+        if wait_ms > 0 && until_ms > throttle.until_ms {
+            *throttle = Throttle { until_ms, cause };
+        }
+    }
+
+    fn is_throttled(&self) -> bool {
+        self.throttle.lock().until_ms != 0
     }
 }
 
@@ -103,21 +117,28 @@ pub fn metered(
 
 /// Records the usage of the request and throttles the client if it exceeds its quota.
 fn throttle_response(row: &Row, ctx: &Ctx, usage: &Usage, mut response: Response) -> Response {
-    if !matches!(response.then, Next::Continue) {
-        return response;
+    let (quotas, now_ms) = (&ctx.node.quotas, ctx.now_ms());
+    match response.then {
+        Next::Continue => {}
+        // The controller has throttled a forwarded request.
+        Next::Mute(wait_ms) => usage.wait(Some(Measured::RequestTime), wait_ms as i64, now_ms),
+        _ => return response,
     }
-    let now_ms = ctx.now_ms();
-    let mut wait_ms = usage.waits_until_ms.load(Ordering::Relaxed) - now_ms;
     if row.class == Class::Produce {
-        let bytes = usage.request_bytes as f64;
-        wait_ms = wait_ms.max(ctx.record(Measured::ProducedBytes, bytes));
+        ctx.charge(usage, Measured::ProducedBytes, usage.request_bytes as f64, now_ms);
     }
-    // The Fetch handler has already checked this quota before it returned records, because throttled clients get none.
-    // Client quotas do not apply to other nodes.
-    if response.body.is_some() && !matches!(row.class, Class::Fetch | Class::Peer) {
-        wait_ms = wait_ms.max(ctx.record_time(usage));
+    if is_from_node(row, ctx) {
+        quotas.record_exempt_time(usage.lap(), now_ms);
+    } else if response.body.is_some() && row.class != Class::Fetch {
+        // The Fetch handler checks this quota itself, because throttled consumers get no records.
+        ctx.charge(usage, Measured::RequestTime, usage.lap(), now_ms);
     }
+    let throttle = *usage.throttle.lock();
+    let wait_ms = throttle.until_ms - now_ms;
     if let Ok(throttle_ms @ 1..) = u64::try_from(wait_ms) {
+        if let Some(cause) = throttle.cause {
+            quotas.record_throttle(cause, ctx.quota_client(), wait_ms, now_ms);
+        }
         if let Some(body) = &mut response.body {
             let field_ms = i32::try_from(throttle_ms).unwrap_or(i32::MAX);
             row.throttle_field.set(body, ctx.api_version, field_ms);
@@ -127,6 +148,12 @@ fn throttle_response(row: &Row, ctx: &Ctx, usage: &Usage, mut response: Response
         response.then = Next::Mute(throttle_ms);
     }
     response
+}
+
+/// Returns whether another node has sent the request. Client quotas do not apply to nodes.
+fn is_from_node(row: &Row, ctx: &Ctx) -> bool {
+    (row.class == Class::Peer || is_for_replica(row, &ctx.connection))
+        && ctx.allows_on_cluster(Operation::ClusterAction)
 }
 
 impl Ctx {
@@ -150,13 +177,19 @@ impl Ctx {
         result
     }
 
-    fn record(&self, measured: Measured, amount: f64) -> i64 {
-        let quotas = &self.node.quotas;
-        quotas.record(measured, self.quota_client(), amount, self.now_ms())
+    /// Records an amount, and extends the throttle time of the request if it exceeds the quota.
+    fn charge(&self, usage: &Usage, measured: Measured, amount: f64, now_ms: i64) {
+        let wait_ms = self
+            .node
+            .quotas
+            .record(measured, self.quota_client(), amount, now_ms);
+        usage.wait(Some(measured), wait_ms, now_ms);
     }
 
-    fn record_time(&self, usage: &Usage) -> i64 {
-        self.record(Measured::RequestTime, usage.lap().as_secs_f64() * 100.0)
+    fn revert_fetched(&self, bytes: f64, now_ms: i64) {
+        self.node
+            .quotas
+            .revert(Measured::FetchedBytes, self.quota_client(), bytes, now_ms);
     }
 
     /// Returns the maximum response size for a consumer. A larger response would only cause a longer throttle time.
@@ -177,22 +210,24 @@ impl Ctx {
         // Otherwise the consumer would never make progress, as happens in Kafka.
         let most = self.fetched_bytes_max();
         let amount = if most == 0 { bytes } else { bytes.min(most) } as f64;
-        let wait_ms = self
-            .record_time(usage)
-            .max(self.record(Measured::FetchedBytes, amount));
-        if wait_ms > 0 {
-            let (quotas, now_ms) = (&self.node.quotas, self.now_ms());
-            quotas.revert(Measured::FetchedBytes, self.quota_client(), amount, now_ms);
-            usage.wait(wait_ms, now_ms);
+        let now_ms = self.now_ms();
+        self.charge(usage, Measured::RequestTime, usage.lap(), now_ms);
+        self.charge(usage, Measured::FetchedBytes, amount, now_ms);
+        if usage.is_throttled() {
+            self.revert_fetched(amount, now_ms);
         }
-        wait_ms == 0
+        !usage.is_throttled()
     }
 
     /// Records bytes that are sent to a consumer regardless of its quota. If they exceed the quota, the consumer is
     /// throttled afterwards.
     pub fn record_fetched(&self, bytes: usize) {
-        if let Some(usage) = self.usage.as_ref().filter(|_| bytes > 0) {
-            usage.wait(self.record(Measured::FetchedBytes, bytes as f64), self.now_ms());
+        let Some(usage) = &self.usage else { return };
+        let (was_throttled, now_ms) = (usage.is_throttled(), self.now_ms());
+        self.charge(usage, Measured::FetchedBytes, bytes as f64, now_ms);
+        // Otherwise the empty responses could keep a throttled consumer above its quota.
+        if was_throttled {
+            self.revert_fetched(bytes as f64, now_ms);
         }
     }
 
@@ -232,11 +267,15 @@ impl PartitionMutationQuota {
         let now_ms = self.ctx.now_ms();
         if !self.is_strict {
             let (quotas, client) = (&self.ctx.node.quotas, self.ctx.quota_client());
-            usage.wait(quotas.changed_partitions(client, partitions, now_ms), now_ms);
+            usage.wait(
+                None,
+                quotas.changed_partitions(client, partitions, now_ms),
+                now_ms,
+            );
             return Ok(());
         }
         self.ctx.change_partitions(partitions).map_err(|wait_ms| {
-            usage.wait(wait_ms, now_ms);
+            usage.wait(None, wait_ms, now_ms);
             Problem::new(
                 ErrorCode::ThrottlingQuotaExceeded,
                 "The throttling quota has been exceeded.",

@@ -37,6 +37,11 @@ impl Throttles {
     /// Charges bytes to the user's quota on this node, and returns the throttle time.
     pub fn record(&self, ctx: &Ctx, measured: Measured, bytes: usize) -> Duration {
         let wait_ms = (ctx.node.quotas).record(measured, client(ctx), bytes as f64, ctx.now_ms());
+        if wait_ms > 0 {
+            ctx.node
+                .quotas
+                .record_throttle(measured, client(ctx), wait_ms, ctx.now_ms());
+        }
         let wait = Duration::from_millis(wait_ms.max(0).unsigned_abs());
         self.extend(ctx, measured, wait);
         wait

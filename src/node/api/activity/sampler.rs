@@ -17,7 +17,7 @@ use super::{collect_counters, collect_rebalances};
 use crate::Node;
 use crate::groups::coordinated::all_offsets;
 use crate::groups::group_lag::{self, GroupOffset};
-use crate::request_metrics::Part;
+use crate::request_metrics::Quantity;
 
 const INTERVAL: Duration = Duration::from_millis(SAMPLE_INTERVAL_MS as u64);
 /// Time limit for the offsets of all groups. If it expires, the groups have a gap in their history.
@@ -101,17 +101,17 @@ fn throughput(node: &Node, traffic: &Traffic) -> Sample {
     if traffic.total.bytes_in > 0 {
         values.push((Metric::NodeBytesIn, traffic.total.bytes_in as f64));
         values.push((Metric::NodeRecordsIn, traffic.total.records_in as f64));
-        latencies.push((Metric::NodeProduceP50Ms, "Produce", Part::Total, 0.5));
-        latencies.push((Metric::NodeProduceP99Ms, "Produce", Part::Total, 0.99));
+        latencies.push((Metric::NodeProduceP50Ms, "Produce", Quantity::TotalTime, 0.5));
+        latencies.push((Metric::NodeProduceP99Ms, "Produce", Quantity::TotalTime, 0.99));
     }
     if traffic.total.bytes_out > 0 {
         values.push((Metric::NodeBytesOut, traffic.total.bytes_out as f64));
-        latencies.push((Metric::NodeFetchP99Ms, "FetchConsumer", Part::Local, 0.99));
+        latencies.push((Metric::NodeFetchP99Ms, "FetchConsumer", Quantity::LocalTime, 0.99));
     }
-    for (metric, api, part, share) in latencies {
-        let mut quantiles = node.meters.quantiles(part, &[share]).into_iter();
-        if let Some((_, times_ms)) = quantiles.find(|(name, _)| *name == api) {
-            values.extend(times_ms.first().map(|time_ms| (metric, *time_ms)));
+    for (metric, api, quantity, share) in latencies {
+        let mut quantiles = node.meters.quantiles(quantity, &[share]).into_iter();
+        if let Some((_, times_us)) = quantiles.find(|(name, _)| *name == api) {
+            values.extend(times_us.first().map(|time_us| (metric, time_us / 1000.0)));
         }
     }
     Sample {

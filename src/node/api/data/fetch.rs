@@ -272,6 +272,7 @@ impl Fetch {
             self.record_reads(ctx, &read);
         } else {
             read.partitions.clear();
+            read.bytes = 0;
         }
         let results = &mut read.partitions;
         let sessions = &ctx.node.fetch.sessions;
@@ -288,18 +289,25 @@ impl Fetch {
                 expiry_ms: self.start_ms + ctx.node.fetch.idle_max_ms,
             });
         }
-        let endpoints = if read.must_respond || read.awaits_remote {
-            handle_errors(ctx, &self.plan.partitions, results)
-        } else {
-            Vec::new()
-        };
-        encode(
+        let mut endpoints = Vec::new();
+        if read.must_respond || read.awaits_remote {
+            endpoints = handle_errors(ctx, &self.plan.partitions, results);
+            // Other brokers have the endpoints in their metadata.
+            if self.plan.reader.is_broker() {
+                endpoints.clear();
+            }
+        }
+        let body = encode(
             ctx.api_version,
             &session,
             &self.plan.partitions,
             results,
             &endpoints,
-        )
+        );
+        if !self.plan.reader.is_broker() {
+            ctx.record_fetched(body.len().saturating_sub(read.bytes));
+        }
+        body
     }
 }
 

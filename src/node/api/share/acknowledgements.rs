@@ -2,6 +2,8 @@
 //!
 //! The acknowledgements of each partition are applied independently, all or none.
 
+use std::collections::HashSet;
+
 use futures::future::{BoxFuture, join_all, ready};
 use futures::{FutureExt, TryFutureExt};
 use ottla_base::{ErrorCode, TopicIdPartition};
@@ -39,13 +41,18 @@ impl Acknowledger<'_> {
         let image = self.ctx.image();
         let mut outcomes = Vec::new();
         let mut has_acknowledgements = false;
-        for topic in topics {
+        // As in Kafka, only the last entry of a partition counts.
+        let mut seen = HashSet::new();
+        for topic in topics.iter().rev() {
             let refusal = self.refusal(&image, topic);
-            for data in &topic.partitions {
+            for data in topic.partitions.iter().rev() {
                 let id = TopicIdPartition {
                     topic_id: topic.topic_id,
                     partition: data.partition_index,
                 };
+                if !seen.insert(id) {
+                    continue;
+                }
                 let outcome = match refusal {
                     Some(error @ ErrorCode::UnknownTopicId) => Outcome::Refused(error),
                     _ => self.of_partition(&image, id, data, refusal),
@@ -56,7 +63,12 @@ impl Acknowledger<'_> {
         }
         // As in Kafka, the response includes partitions without acknowledgements only if another partition has some.
         outcomes.retain(|(_, outcome)| has_acknowledgements || !matches!(outcome, Outcome::Empty));
-        join_all(outcomes.into_iter().map(|(id, outcome)| outcome.end_session(id)))
+        join_all(
+            outcomes
+                .into_iter()
+                .rev()
+                .map(|(id, outcome)| outcome.end_session(id)),
+        )
     }
 
     fn refusal(&self, image: &Image, topic: &FetchTopic) -> Option<ErrorCode> {

@@ -22,7 +22,7 @@ use tokio::time::{Instant, sleep};
 use super::acknowledgements::{Acknowledged, Acknowledger};
 use super::member::{member, settings};
 use super::sessions::{FINAL_EPOCH, Member, PartitionResult, SessionRequest};
-use super::share_fetch_read::{Acquisition, Limits, Plan};
+use super::share_fetch_read::{Acquisition, Limits, Plan, RECORD_LIMIT};
 use super::share_fetch_response::{FetchedShare, ShareFetchResponseData, encode};
 use crate::data::partition_lookup;
 use crate::{Ctx, MaybeReady};
@@ -58,7 +58,9 @@ struct Fetch {
 impl Fetch {
     fn begin(ctx: &Ctx, mut request: ShareFetchRequest) -> Result<Self, ErrorCode> {
         let member = member(ctx, request.group_id.take(), request.member_id.take())?;
-        if request.is_renew_ack && wants_records(&request) {
+        if (request.is_renew_ack && wants_records(&request))
+            || !matches!(request.share_acquire_mode, 0 | RECORD_LIMIT)
+        {
             return Err(ErrorCode::InvalidRequest);
         }
         let epoch = request.share_session_epoch;
@@ -119,11 +121,6 @@ impl Fetch {
         fetched: Vec<(TopicIdPartition, FetchedShare)>,
         acknowledged: Vec<Acknowledged>,
     ) -> Body {
-        let bytes = fetched
-            .iter()
-            .map(|(_, partition)| partition.records_bytes())
-            .sum();
-        self.ctx.record_fetched(bytes);
         let shares = &self.ctx.node.shares;
         let results: Vec<_> = fetched
             .iter()
@@ -146,7 +143,9 @@ impl Fetch {
             self.add(&mut response, id, partition);
         }
         acknowledged.into_iter().for_each(|one| response.acknowledge(one));
-        encode(response)
+        let body = encode(response);
+        self.ctx.record_fetched(body.len());
+        body
     }
 
     fn add(&self, response: &mut ShareFetchResponseData, id: TopicIdPartition, mut partition: FetchedShare) {

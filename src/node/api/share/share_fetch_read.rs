@@ -7,6 +7,7 @@ use std::sync::Arc;
 
 use ottla_base::{Clock, ErrorCode, TopicIdPartition};
 use ottla_metadata::Image;
+use ottla_replica::Partition;
 use ottla_replica::share::{AcquireRequest, SharePartition, ShareRead, ShareSettings, UnacquiredBatches};
 use ottla_storage::Blocking;
 use ottla_tasks::spawn_blocking;
@@ -22,7 +23,7 @@ use crate::authorizer::{Operation, Resource};
 use crate::data::partition_lookup;
 
 /// Acquire mode in which the limit counts records and not batches.
-const RECORD_LIMIT: i8 = 1;
+pub const RECORD_LIMIT: i8 = 1;
 
 /// Limits of the request.
 #[derive(Clone, Copy, Debug, Default)]
@@ -109,18 +110,20 @@ impl Plan {
             partitions.rotate_left(at);
         }
         let image = ctx.image();
-        let targets = partitions.into_iter().map(|id| Target {
-            id,
-            share: share(ctx, &image, member, settings, id),
+        let shares = &ctx.node.shares.partitions;
+        let targets = partitions.into_iter().filter_map(|id| {
+            let share = match readable(ctx, &image, id) {
+                Ok(_) if limits.is_empty() => return None,
+                found => {
+                    found.and_then(|partition| shares.get_or_load(&member.group_id, &partition, settings))
+                }
+            };
+            Some(Target { id, share })
         });
-        let mut targets: Vec<Target> = targets.collect();
-        if limits.is_empty() {
-            targets.retain(|target| target.share.is_err());
-        }
         Self {
             member_id: member.member_id.clone(),
             limits: *limits,
-            targets,
+            targets: targets.collect(),
         }
     }
 
@@ -260,19 +263,11 @@ impl Plan {
     }
 }
 
-/// Returns the share partition of the group, or the error for this partition.
-fn share(
-    ctx: &Ctx,
-    image: &Image,
-    member: &Member,
-    settings: &ShareSettings,
-    id: TopicIdPartition,
-) -> Result<Arc<SharePartition>, ErrorCode> {
+/// Returns the local replica, or the reason why the client cannot read it.
+fn readable(ctx: &Ctx, image: &Image, id: TopicIdPartition) -> Result<Arc<Partition>, ErrorCode> {
     let topic = image.topics.by_id(id.topic_id).ok_or(ErrorCode::UnknownTopicId)?;
     if !ctx.authorize(Operation::Read, Resource::Topic, &topic.name) {
         return Err(ErrorCode::TopicAuthorizationFailed);
     }
-    let partition = partition_lookup::of_topic(ctx, topic, id.partition)?;
-    let shares = &ctx.node.shares.partitions;
-    shares.get_or_load(&member.group_id, &partition, settings)
+    partition_lookup::of_topic(ctx, topic, id.partition)
 }

@@ -347,6 +347,7 @@ impl Active {
             .try_for_each(|record| trial.apply(record, trial.offset + 1, &mut ignored));
         if let Err(error) = applied {
             warn!(%error, "controller operation failed: its records contradict the metadata image");
+            self.log.meters.failed();
             return Ok((respond, Err(ErrorCode::UnknownServerError)));
         }
         match cut(&records, self.replay.image().features.metadata_version()) {

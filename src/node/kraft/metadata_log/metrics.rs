@@ -20,6 +20,8 @@ pub struct RaftMetrics {
     pub commit_latency_ms: f64,
     /// Timestamp of the last applied record; 0 if this process has applied none.
     pub applied_timestamp_ms: i64,
+    /// Operations whose records could not be applied, and snapshots that could not be written.
+    pub errors: u64,
     /// Requests for votes and for the log that this node has sent.
     pub traffic: Traffic,
 }
@@ -36,6 +38,7 @@ struct Rates {
     fetched: WindowedRate,
     commits: WindowedRate,
     commit_ms: WindowedRate,
+    errors: u64,
     applied_timestamp_ms: i64,
     /// End offset and append time of each batch, oldest first.
     uncommitted: VecDeque<(i64, Instant)>,
@@ -77,6 +80,10 @@ impl RaftMeters {
         self.rates.lock().applied_timestamp_ms = timestamp_ms;
     }
 
+    pub fn failed(&self) {
+        self.rates.lock().errors += 1;
+    }
+
     pub fn read(&self) -> RaftMetrics {
         let (mut rates, now_ms) = (self.rates.lock(), self.now_ms());
         let per_second = |rate: &mut WindowedRate| rate.per_second(windows(), now_ms);
@@ -85,6 +92,7 @@ impl RaftMeters {
             fetched_records_per_second: per_second(&mut rates.fetched),
             commit_latency_ms: per_second(&mut rates.commit_ms) / per_second(&mut rates.commits),
             applied_timestamp_ms: rates.applied_timestamp_ms,
+            errors: rates.errors,
             traffic: self.traffic.read(),
         }
     }

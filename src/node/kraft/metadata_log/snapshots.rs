@@ -12,6 +12,7 @@ use ottla_config::{BrokerConfig, Settings as _, keys};
 use ottla_metadata::{Image, Replay};
 use tracing::{info, warn};
 
+use super::metrics::RaftMeters;
 use super::snapshot_file::{self, Head, Quorum, SnapshotId};
 use super::store::{Loaded, MetadataLog, MetadataLogError, control_voters};
 
@@ -109,9 +110,10 @@ impl Snapshots {
             self.path_of(image),
             head(image, self.last_timestamp_ms, now_ms),
         );
+        let meters = log.meters.clone();
         let spawned = std::thread::Builder::new()
             .name("metadata-snapshot".into())
-            .spawn(move || write(&image, &path, &head));
+            .spawn(move || write(&image, &path, &head, &meters));
         match spawned {
             Ok(writing) => (self.writing, self.is_repairing) = (Some(writing), has_damage),
             Err(error) => warn!(%error, "metadata snapshot skipped: failed to start thread"),
@@ -202,12 +204,13 @@ pub(super) fn head(image: &Image, last_timestamp_ms: i64, now_ms: i64) -> Head {
     }
 }
 
-fn write(image: &Image, path: &Path, head: &Head) -> bool {
+fn write(image: &Image, path: &Path, head: &Head, meters: &RaftMeters) -> bool {
     let written = snapshot_file::write(path, head, image.records());
     match &written {
         Ok(()) => info!(path = %path.display(), "metadata snapshot written"),
         Err(error) => {
             warn!(%error, "failed to write metadata snapshot");
+            meters.failed();
             // The incomplete file may have taken the last free space. It does not exist if its creation failed.
             let _ = fs::remove_file(snapshot_file::part_path(path));
         }

@@ -64,6 +64,7 @@ fn authentications(page: &mut Page, sources: &Sources) {
 }
 
 fn quotas(page: &mut Page, node: &Node) {
+    page.one(&EXEMPT_REQUEST_TIME, node.quotas.exempt_time(node.clock.now_ms()));
     for (measured, rate, throttle_time) in [
         (
             Measured::ProducedBytes,

@@ -95,6 +95,8 @@ families! {
         "Timestamp of that record in milliseconds since 1970.";
     APPLIED_LAG Gauge "kafka_controller_kafkacontroller_lastappliedrecordlagms" []
         "Milliseconds since that timestamp.";
+    METADATA_ERRORS Gauge "kafka_controller_kafkacontroller_metadataerrorcount" []
+        "Operations whose records could not be applied, and snapshots that could not be written. Other metadata errors stop the node.";
     GLOBAL_TOPICS Gauge "kafka_controller_kafkacontroller_globaltopiccount" []
         "Topics of the cluster.";
     GLOBAL_PARTITIONS Gauge "kafka_controller_kafkacontroller_globalpartitioncount" []
@@ -142,6 +144,8 @@ families! {
         "Milliseconds until a request is answered or starts to wait.";
     REQUEST_REMOTE_TIMES Summary "kafka_network_requestmetrics_remotetimems" ["request" "quantile"]
         "Milliseconds that a request waits for replicas, records, disks or other group members.";
+    REQUEST_BYTES Summary "kafka_network_requestmetrics_requestbytes" ["request" "quantile"]
+        "Size of the measured requests.";
     NETWORK_IDLE Gauge "kafka_network_socketserver_networkprocessoravgidlepercent" []
         "Idle share of the threads that handle requests, from 0 to 1.";
     HANDLER_IDLE Gauge "kafka_server_kafkarequesthandlerpool_requesthandleravgidlepercent" []
@@ -345,6 +349,8 @@ families! {
         "Time spent on requests, in percent of one thread.";
     REQUEST_QUOTA_THROTTLE Gauge "kafka_server_request_throttle_time" ["user" "client_id"]
         "Average throttle time in milliseconds because of request_percentage; NaN without throttling.";
+    EXEMPT_REQUEST_TIME Gauge "kafka_server_request_exempt_request_time" []
+        "Time spent on the requests of other nodes, in percent of one thread. It is measured while any client quota is set.";
     THROTTLED_REQUESTS Counter "ottla_throttled_requests_total" ["request"]
         "Requests after which the client was throttled, because it exceeded a quota.";
     THROTTLE_TIME Counter "ottla_throttle_time_seconds_total" ["request"]

@@ -2,7 +2,7 @@
 //! cluster.
 
 use ottla_api::Node;
-use ottla_api::request_metrics::Part;
+use ottla_api::request_metrics::Quantity;
 use ottla_metadata::image::topics::NO_LEADER;
 use ottla_replica::log_cleaner::CleanerStats;
 
@@ -88,15 +88,19 @@ fn requests(page: &mut Page, node: &Node) {
     for count in &counts {
         samples.with(&[count.request, &count.version.to_string()], count.count);
     }
-    for (family, part) in [
-        (&REQUEST_TIMES, Part::Total),
-        (&REQUEST_LOCAL_TIMES, Part::Local),
-        (&REQUEST_REMOTE_TIMES, Part::Remote),
+    for (family, quantity, divisor) in [
+        (&REQUEST_TIMES, Quantity::TotalTime, 1000.0),
+        (&REQUEST_LOCAL_TIMES, Quantity::LocalTime, 1000.0),
+        (&REQUEST_REMOTE_TIMES, Quantity::RemoteTime, 1000.0),
+        (&REQUEST_BYTES, Quantity::RequestBytes, 1.0),
     ] {
         let mut samples = page.family(family);
-        for (request, times) in node.meters.quantiles(part, &QUANTILES.map(|(share, _)| share)) {
-            for ((_, quantile), ms) in QUANTILES.iter().zip(times) {
-                samples.with(&[request, quantile], ms);
+        for (request, values) in node
+            .meters
+            .quantiles(quantity, &QUANTILES.map(|(share, _)| share))
+        {
+            for ((_, quantile), value) in QUANTILES.iter().zip(values) {
+                samples.with(&[request, quantile], value / divisor);
             }
             let all = counts.iter().filter(|count| count.request == request);
             samples.count(&family.labels(&[request]), all.map(|count| count.count).sum());
@@ -149,6 +153,7 @@ fn controller(page: &mut Page, node: &Node) {
     page.one(&ACTIVE_CONTROLLERS, u8::from(quorum.leader_id == id));
     page.one(&COMMITTED_OFFSET, image.offset.max(quorum.high_watermark - 1));
     page.one(&APPLIED_OFFSET, image.offset);
+    page.one(&METADATA_ERRORS, quorum.metrics.errors);
     let applied_ms = quorum.metrics.applied_timestamp_ms;
     page.one(&APPLIED_TIMESTAMP, applied_ms);
     // The timestamp is unknown until the first commit after a start.

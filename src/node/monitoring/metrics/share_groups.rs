@@ -34,7 +34,10 @@ pub(super) fn write(page: &mut Page, node: &Node) {
     for (column, family) in families.into_iter().enumerate() {
         let mut samples = page.family(family);
         for (group_id, values) in groups.keys().zip(values.clone()) {
-            samples.with(&[group_id], values[column]);
+            // As in Kafka, a group has no record count before its first dead letter.
+            if column > 0 || values[0] > 0 {
+                samples.with(&[group_id], values[column]);
+            }
         }
     }
 }

@@ -118,8 +118,12 @@ impl Throttle {
     pub fn record(&self, bytes: usize) {
         if let Some(budget) = &mut *self.0.lock() {
             budget.refill();
-            budget.left -= bytes as f64;
             let now_ms = budget.age_ms();
+            // As in Kafka, the time before the first transfer in the windows permits no additional bytes.
+            if budget.rate.per_second(budget.memory.windows(), now_ms) == 0.0 {
+                budget.left = budget.left.min(0.0);
+            }
+            budget.left -= bytes as f64;
             budget.rate.record(budget.memory.windows(), bytes as f64, now_ms);
             budget.limit_left();
         }
@@ -253,6 +257,12 @@ mod tests {
         };
         throttle.set_limit(1000, short);
         sleep_until(Instant::now() + Duration::from_secs(60)).await;
+        throttle.record(1000);
+        assert_eq!(
+            throttle.closed_until(),
+            Some(Instant::now() + Duration::from_secs(1))
+        );
+        sleep_until(Instant::now() + Duration::from_millis(3500)).await;
         throttle.record(2000);
         assert_eq!(throttle.closed_until(), None, "two seconds were saved");
         throttle.record(1 << 30);
