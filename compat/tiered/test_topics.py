@@ -170,11 +170,14 @@ def read_lines(ctx, cluster, start):
 
 
 def test_share_group(ctx):
-    """A share consumer receives remote records."""
+    """A share consumer receives remote records, and the dead-letter queue gets copies of those that it rejects."""
     cluster, values = three_segments(ctx, store={"share.coordinator.state.topic.replication.factor": 1, "share.coordinator.state.topic.min.isr": 1})
-    ctx.tool("kafka-configs", "--alter", "--group", "g", "--add-config", "share.auto.offset.reset=earliest", broker=cluster[1])
-    result = ctx.tool("kafka-console-share-consumer", "--topic", "t", "--group", "g", "--max-messages", len(values), broker=cluster[1])
+    ctx.tool("kafka-topics", "--create", "--topic", "dlq.t", "--config", "errors.deadletterqueue.group.enable=true", broker=cluster[1])
+    configs = "share.auto.offset.reset=earliest,errors.deadletterqueue.topic.name=dlq.t,errors.deadletterqueue.copy.record.enable=true"
+    ctx.tool("kafka-configs", "--alter", "--group", "g", "--add-config", configs, broker=cluster[1])
+    result = ctx.tool("kafka-console-share-consumer", "--topic", "t", "--group", "g", "--max-messages", len(values), "--reject", broker=cluster[1])
     expect_eq(result.out.split(), values)
+    expect_eq(sorted(ctx.consume("dlq.t", len(values), broker=cluster[1])), sorted(values))
 
 
 def test_delete_records(ctx):

@@ -14,6 +14,8 @@ pub(super) struct BatchSpec {
     pub group_id: String,
     pub source: TopicPartition,
     pub ranges: Vec<DeadLetterRange>,
+    /// Records from this offset on are left for the next batch. It must be above the first offset.
+    pub end_offset: i64,
     /// `max.message.bytes` of the queue.
     pub bytes_max: usize,
     pub now_ms: i64,
@@ -34,8 +36,10 @@ impl BatchSpec {
         let mut remaining = Vec::new();
         for range in &self.ranges {
             let first_left = if remaining.is_empty() {
-                (range.first_offset..=range.last_offset)
-                    .find(|offset| !self.append(&mut builder, range, *offset, original(*offset)))
+                (range.first_offset..=range.last_offset).find(|offset| {
+                    *offset >= self.end_offset
+                        || !self.append(&mut builder, range, *offset, original(*offset))
+                })
             } else {
                 Some(range.first_offset)
             };
@@ -74,15 +78,10 @@ impl BatchSpec {
             ("__dlq.errors.message", message),
         ];
         let headers = headers.map(|(key, value)| (key.as_bytes(), Some(value.as_bytes())));
-        // A value that is too large for the queue is omitted, then the key. The headers still identify the original record.
+        // As in Kafka, a record that is too large for the queue is not copied. The headers still identify the original record.
         let (key, value) = original
             .iter()
-            .flat_map(|record| {
-                [
-                    (record.key.as_deref(), record.value.as_deref()),
-                    (record.key.as_deref(), None),
-                ]
-            })
+            .map(|record| (record.key.as_deref(), record.value.as_deref()))
             .find(|(key, value)| HEADER_BYTES + record_bytes(0, *key, *value, &headers) <= self.bytes_max)
             .unwrap_or_default();
         let index = usize::try_from(builder.record_count()).unwrap_or(0);

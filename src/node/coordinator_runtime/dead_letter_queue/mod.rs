@@ -34,6 +34,7 @@ use ottla_replica::share::offset_ranges::DeadLetterRange;
 use ottla_replica::{Acks, ReplicaManager};
 use ottla_storage::AppendOrigin;
 use ottla_storage::batch::{ValidationError, WorkBudget, validate};
+use ottla_storage::batch_iter::headers_in;
 use ottla_tasks::spawn_blocking;
 use parking_lot::Mutex;
 use tokio::sync::Semaphore;
@@ -233,16 +234,22 @@ impl DeadLetterWriter {
     }
 
     async fn build(&self, letters: &DeadLetters, queue: &Queue) -> Result<Batch, WriteError> {
+        let downloaded = match letters.ranges.first().filter(|_| queue.copies_records) {
+            Some(range) => originals::download(&letters.source, range.first_offset, self.timeout).await,
+            None => Bytes::new(),
+        };
+        let last_downloaded = headers_in(&downloaded).map_while(Result::ok).last();
         let spec = BatchSpec {
             group_id: letters.group_id.clone(),
             source: letters.source.name().clone(),
             ranges: letters.ranges.clone(),
+            end_offset: last_downloaded.map_or(i64::MAX, |last| last.batch.next_offset()),
             bytes_max: queue.batch_bytes_max,
             now_ms: self.clock.now_ms(),
         };
         let copies_records = queue.copies_records;
         let batch = letters.source.cold_read(move |log| {
-            let mut originals = copies_records.then(|| Originals::new(log, spec.bytes_max));
+            let mut originals = copies_records.then(|| Originals::new(log, downloaded, spec.bytes_max));
             spec.build(|offset| originals.as_mut()?.get(offset))
         });
         batch.await.ok_or(WriteError::ReadCancelled)

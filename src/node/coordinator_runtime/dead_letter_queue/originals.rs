@@ -1,16 +1,19 @@
-//! Reads the records whose keys and values are copied to a dead-letter queue. One batch of the source log is in memory
-//! at a time.
+//! Reads the records whose keys and values are copied to a dead-letter queue. One local batch or one download is in
+//! memory at a time.
 
 use std::error::Error;
 use std::iter::Peekable;
-use std::sync::LazyLock;
-use std::time::Instant;
+use std::sync::{Arc, LazyLock};
+use std::time::{Duration, Instant};
 
+use bytes::Bytes;
 use ottla_base::limits::DECOMPRESSED_BATCH_BYTES_MAX;
 use ottla_base::log_limit::LogLimit;
+use ottla_replica::remote::RemoteReader;
+use ottla_replica::{Partition, ReplicaError, WaitingReader};
 use ottla_storage::batch::{AnyBatch, Record, Records, records};
-use ottla_storage::batch_iter::BatchIter;
-use ottla_storage::{Log, ReadBound, ReadError, ReadOptions};
+use ottla_storage::batch_iter::{BatchIter, headers_in};
+use ottla_storage::{Blocking, Log, ReadBound, ReadError, ReadOptions};
 use tracing::warn;
 
 static LOG_LIMIT: LazyLock<LogLimit> = LazyLock::new(LogLimit::default);
@@ -19,8 +22,35 @@ static LOG_LIMIT: LazyLock<LogLimit> = LazyLock::new(LogLimit::default);
 /// limit is the `max.message.bytes` of the queue.
 pub(super) const DECOMPRESSED_BYTES_MAX: usize = 16 << 20;
 
+const DOWNLOAD_BYTES: usize = 1 << 20;
+
+/// Returns the batches from `offset` on if they are only in remote storage. The result is empty if they are local, or if their
+/// download fails.
+pub(super) async fn download(source: &Arc<Partition>, offset: i64, wait_max: Duration) -> Bytes {
+    if !(source.log().log_start_offset()..source.log().local_start_offset()).contains(&offset) {
+        return Bytes::new();
+    }
+    let reader = WaitingReader::new(ReadBound::HighWatermark);
+    let _registration = source.register_reader(&reader);
+    let options = ReadOptions {
+        blocking: Blocking::Forbidden,
+        ..ReadOptions::new(offset, DOWNLOAD_BYTES, ReadBound::HighWatermark)
+    };
+    let downloaded = tokio::time::timeout(wait_max, async {
+        loop {
+            match source.read_remote(&options, RemoteReader::default()) {
+                Err(ReplicaError::RemotePending) => drop(reader.woken().await),
+                read => return read.ok()?.downloaded,
+            }
+        }
+    });
+    downloaded.await.ok().flatten().unwrap_or_default()
+}
+
 pub(super) struct Originals<'a> {
     log: &'a Log,
+    /// Remote batches that have not been read yet.
+    downloaded: Bytes,
     decompressed_bytes_max: usize,
     /// Remaining records of the current batch; `None` if it has none to copy.
     records: Option<Peekable<Records>>,
@@ -29,9 +59,10 @@ pub(super) struct Originals<'a> {
 }
 
 impl<'a> Originals<'a> {
-    pub fn new(log: &'a Log, queue_bytes_max: usize) -> Self {
+    pub fn new(log: &'a Log, downloaded: Bytes, queue_bytes_max: usize) -> Self {
         Self {
             log,
+            downloaded,
             decompressed_bytes_max: queue_bytes_max
                 .clamp(DECOMPRESSED_BYTES_MAX, DECOMPRESSED_BATCH_BYTES_MAX),
             records: None,
@@ -65,6 +96,12 @@ impl<'a> Originals<'a> {
         self.records = None;
         // A failed read is not repeated for every further offset.
         self.next_offset = i64::MAX;
+        while let Some(first) = self.first_downloaded() {
+            let bytes = self.downloaded.split_to(first.size_bytes());
+            if first.last_offset() >= offset {
+                return self.open(first, &bytes);
+            }
+        }
         let read = self.log.read(&ReadOptions::new(offset, 1, ReadBound::LogEnd));
         // The records after a damaged or a remote range are readable.
         match read {
@@ -79,8 +116,16 @@ impl<'a> Originals<'a> {
         let Some((positioned, bytes)) = batches.next_complete().transpose()? else {
             return Ok(());
         };
-        self.next_offset = positioned.batch.next_offset();
-        if !matches!(positioned.batch, AnyBatch::Current(header) if header.is_control()) {
+        self.open(positioned.batch, bytes)
+    }
+
+    fn first_downloaded(&self) -> Option<AnyBatch> {
+        Some(headers_in(&self.downloaded).next()?.ok()?.batch)
+    }
+
+    fn open(&mut self, batch: AnyBatch, bytes: &[u8]) -> Result<(), Box<dyn Error>> {
+        self.next_offset = batch.next_offset();
+        if !matches!(batch, AnyBatch::Current(header) if header.is_control()) {
             self.records = Some(records(bytes, self.decompressed_bytes_max)?.peekable());
         }
         Ok(())

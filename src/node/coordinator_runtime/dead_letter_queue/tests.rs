@@ -62,6 +62,7 @@ fn spec(ranges: &[(i64, i64)], bytes_max: usize) -> BatchSpec {
             partition: 5,
         },
         ranges: ranges.iter().map(range).collect(),
+        end_offset: i64::MAX,
         bytes_max,
         now_ms: 1000,
     }
@@ -98,9 +99,9 @@ fn batches_are_filled_up_to_the_limit_of_the_topic() {
 }
 
 #[test]
-fn a_record_that_is_too_large_is_written_without_its_value() {
+fn a_record_that_is_too_large_is_written_without_key_and_value() {
     let exact = spec(&[(3, 3)], usize::MAX).build(|_| original(5000)).bytes.len();
-    for (bytes_max, has_key, has_value) in [(exact, true, true), (exact - 1, true, false), (1, false, false)]
+    for (bytes_max, has_key, has_value) in [(exact, true, true), (exact - 1, false, false), (1, false, false)]
     {
         let batch = spec(&[(3, 3)], bytes_max).build(|_| original(5000));
         let record = &decoded(&batch)[0];
@@ -132,7 +133,7 @@ fn originals_are_read_from_batches_of_every_codec() {
         append(&source, codec, &[b"first", b"skipped", codec.name().as_bytes()]);
     }
     let log = source.log();
-    let mut originals = Originals::new(&log, 1000);
+    let mut originals = Originals::new(&log, Bytes::new(), 1000);
     let values = [0, 2, 5, 8, 9, 11, 14].map(|offset| originals.get(offset).unwrap().value.unwrap());
     let none = Codec::None.name();
     assert_eq!(values, ["first", none, "gzip", "snappy", "first", "lz4", "zstd"]);
@@ -156,7 +157,7 @@ fn deleted_records_markers_and_huge_batches_are_not_copied() {
     source.delete_records_before(1).unwrap();
     let log = source.log();
     let copied = |queue_bytes_max| {
-        let mut originals = Originals::new(&log, queue_bytes_max);
+        let mut originals = Originals::new(&log, Bytes::new(), queue_bytes_max);
         let offsets = (0..8).filter(|offset| originals.get(*offset).is_some());
         offsets.collect::<Vec<i64>>()
     };
