@@ -10,6 +10,7 @@ NAMES = ("Name", "Topic", "TopicName", "TopicId", "ResourceType", "ResourceName"
 
 @dataclass
 class Difference:
+    config: dict
     steps: list
     step: dict
     path: str
@@ -44,9 +45,9 @@ class Difference:
         return f"step {self.step['n']}, {self.path}: Apache Kafka has {kafka!r:.400}, Ottla {ottla!r:.400}"
 
 
-def differences(steps, kafka, ottla):
+def differences(config, steps, kafka, ottla):
     """Compares the answers to one of `steps`."""
-    return [Difference(steps, step, *found) for step in steps if (number := str(step["n"])) in kafka | ottla
+    return [Difference(config, steps, step, *found) for step in steps if (number := str(step["n"])) in kafka | ottla
             for found in _compare(step["api"], kafka.get(number, "waiting"), ottla.get(number, "waiting"))]
 
 
@@ -67,12 +68,16 @@ def _compare(path, kafka, ottla):
         yield path, kafka, ottla
 
 
-def is_placement(difference, steps):
+def is_placement(difference):
     """Returns whether the coordinators have divided the work differently among several members, which depends on the hashes of ids."""
+    steps = difference.steps
     if difference.path in ("JoinGroup.Leader", "JoinGroup.Members"):
         return any(step["api"] == "LeaveGroup" or step["api"] == "ConsumerGroupHeartbeat" for step in steps)
-    members = {step["request"]["MemberId"] or step["n"] for step in steps if re.search("GroupHeartbeat|JoinGroup", step["api"])}
-    return len(members) > 1 and bool(re.search(r"Assignment\.(Topic|Assigned)Partitions|(Active|Standby)(Tasks|Partitions)", difference.path))
+    return has_several_members(steps) and bool(re.search(r"Assignment\.(Topic|Assigned)Partitions|(Active|Standby)(Tasks|Partitions)", difference.path))
+
+
+def has_several_members(steps):
+    return len({step["request"]["MemberId"] or step["n"] for step in steps if re.search("GroupHeartbeat|JoinGroup", step["api"])}) > 1
 
 
 def distinct(entries):
@@ -114,6 +119,11 @@ def has_repeats(found):
     return repeats(found.step["request"])
 
 
+def repeats_partition(found):
+    return repeats([(topic.get("Name"), topic.get("TopicId"), partition["Index"])
+                    for topic in found.step["request"]["TopicData"] for partition in topic["PartitionData"]])
+
+
 def is_superseded(found):
     sender = found.step["api"], found.step["request"]["MemberId"]
     return any(step["n"] > found.step["n"] and (step["api"], step["request"].get("MemberId")) == sender for step in found.steps)
@@ -121,6 +131,40 @@ def is_superseded(found):
 
 def has_two_assignors(found):
     return {"range", "uniform"} <= {step["request"].get("ServerAssignor") for step in found.steps}
+
+
+def has_reversed_batch(steps):
+    return any(int(first) > int(last) for first, last in re.findall(r"'FirstOffset': (-?\d+), 'LastOffset': (-?\d+)", str(steps)))
+
+
+def follows_rejected_commit(found):
+    too_large = "text|mm" if "offset.metadata.max.bytes" in str(found.config) else "mm"
+    return (found.kafka in (69, "Dead") or isinstance(found.kafka, list) and len(found.kafka) < len(found.ottla)) and after(f"'CommittedMetadata': '({too_large})")(found)
+
+
+def follows_static_downgrade(found):
+    """Returns whether a classic member may have replaced a static member of a consumer group that has other members."""
+    return has_several_members(found.steps) and after("'InstanceId': 'static'.*'MemberId': '', 'GroupInstanceId': 'static', 'ProtocolType'")(found)
+
+
+def joins_without_change(found):
+    request = found.step["request"]
+    return request["MemberEpoch"] == 0 and (not request["SubscribedTopicNames"] or request["InstanceId"])
+
+
+def follows_unknown_join(found):
+    """Returns whether a JoinGroup with a member id may have reached a consumer or streams group after its last member has left."""
+    members = {}
+    for step in found.steps[:-1]:
+        api, request = step["api"], step["request"]
+        group = request.get("GroupId")
+        if api.endswith("GroupHeartbeat") and request["MemberEpoch"] == 0:
+            members.setdefault(group, "joined")
+        elif group in members and (api == "LeaveGroup" or api.endswith("GroupHeartbeat") and request["MemberEpoch"] < 0):
+            members[group] = "left"
+        elif api == "JoinGroup" and request["MemberId"] and members.get(group) == "left":
+            return True
+    return False
 
 
 def request_has(pattern):
@@ -141,37 +185,62 @@ def always(_):
 
 # The accepted differences: words of the entry in docs/using/differences.md, a pattern for Difference.name, and a further condition.
 ACCEPTED = [
-    ("Produce with two entries for one partition", r"Produce\..*", has_repeats),
+    ("Produce with two entries for one partition", r"Produce\.Responses.*", repeats_partition),
     ("Produce without records", r"Produce_timeout_value", request_has("'Records': None")),
     ("Rejected batches always have an error message", r"Produce\..*\.ErrorMessage_null_value", always),
     ("repeats an entry, or has a topic without partitions", ".*", is_regrouped),
     ("Kafka never answers AlterConfigs or WriteTxnMarkers with a repeated entry", "(AlterConfigs|WriteTxnMarkers)_timeout_value", has_repeats),
     ("DescribeShareGroupOffsets for an unknown partition", "DescribeShareGroupOffsets_timeout_value", request_has(r"'Partitions': \[(-1|0, 9|0, 1)")),
     ("repeats a waiting JoinGroup or SyncGroup", "(Join|Sync)Group_waiting_value", lambda found: found.ottla["ErrorCode"] == 27 and is_superseded(found)),
+    ("leaves the group while its SyncGroup waits", "SyncGroup_waiting_value", lambda found: found.ottla["ErrorCode"] == 25 and "LeaveGroup" in str(found.steps)),
+    ("assigns the partitions without an owner", r"ConsumerGroupHeartbeat\.(MemberEpoch|Assignment.*)_\w+_value", both(after("JoinGroup"), joins_without_change)),
+    ("an acknowledgement from before the start offset", r"Share(Fetch|Acknowledge)\.ErrorCode_-1_0", request_has("'FirstOffset': (-1|0|1),")),
+    ("ShareFetch with a negative size", r"ShareFetch\.Responses.*", request_has("'MaxBytes': -1")),
     ("gets its assignment again", r"StreamsGroupHeartbeat\.\w+Tasks_null_(value|empty)", request_has(r"'ActiveTasks': \[")),
     ("AlterShareGroupOffsets starts a new group epoch", r".*ShareGroup.*Epoch_value_value", after("AlterShareGroupOffsets")),
     ("AlterShareGroupOffsets starts a new group epoch", r".*ShareGroup.*_(124_0|0_124)", lambda found: "AlterShareGroupOffsets" in str(found.steps)),
-    ("JoinGroup with the same protocol twice", "JoinGroup.*", lambda found: any(repeats(step["request"].get("Protocols")) for step in found.steps)),
+    ("JoinGroup with the same protocol twice", r"JoinGroup(\.ErrorCode_(23|-1)_\d+|_value_waiting|_waiting_value)",
+     lambda found: any(repeats(step["request"].get("Protocols")) for step in found.steps)),
     ("the order of failed partitions in Fetch responses", "Fetch.Responses_value_value", lambda found: has_other_shape(found.kafka, found.ottla)),
     ("an unauthorized DescribeUserScramCredentials for all users", "DescribeUserScramCredentials_timeout_value", request_has("'Users': None")),
-    ("JoinGroup with an unknown member id", r"(Consumer|Streams)GroupHeartbeat\.MemberEpoch_value_value",
-     both(lambda found: found.kafka == 2 < found.ottla, after(r"GroupHeartbeat.*(LeaveGroup|'MemberEpoch': -1).*JoinGroup[^}]*'MemberId': '\w"))),
+    ("JoinGroup with an unknown member id", r"(\w*Group\w*|\w*Offset(Commit|Fetch|Delete))\..*", follows_unknown_join),
+    ("never below the log start offset", r"(Fetch\..*LastStable|ListOffsets\..*)Offset_value_value", both(lambda found: found.kafka < found.ottla, after("'producer'.*DeleteRecords"))),
+    ("and those without a timestamp", r"ListOffsets\..*_value_value", both(request_has("'Timestamp': -3"), after("'timestamp': -"))),
+    ("with UNKNOWN_SERVER_ERROR because of an exception", r"ShareFetch\.ErrorCode_\d+_42", request_has("'ShareAcquireMode': 2")),
     ("Many error messages and the documentation of settings have other words", r".*(ErrorMessage|StatusDetail|Documentation)_value_value", always),
+    ("Many error messages and the documentation of settings have other words", r".*Documentation_null_value", request_has("throttled")),
+    ("A fetch session returns UNKNOWN_TOPIC_ID", r"(Share)?Fetch\..*ErrorCode_(3|103)_100", after("Fetch.*DeleteTopics")),
     ("A denied change of a broker config has an error message", r"\w*AlterConfigs\..*ErrorMessage_null_value",
      lambda found: found.ottla == "Cluster authorization failed."),
-    ("with UNKNOWN_SERVER_ERROR because of an exception", r".*ErrorCode_-1_\d+", always),
+    ("with UNKNOWN_SERVER_ERROR because of an exception", r".*ErrorCode_-1_[1-9]\d*", always),
     ("with UNKNOWN_SERVER_ERROR because of an exception", "DescribeTopicPartitions.NextCursor_null_value", request_has("'Name': ''")),
-    ("for example with a negative size", r"Fetch\..*Records_value_empty", request_has("MaxBytes': -1")),
+    ("If the request only reads", rf"({READ_ONLY.pattern}|Fetch|Metadata)\..*ErrorCode_-1_0", always),
+    ("If the request only reads", r"Fetch\..*Records_value_empty", request_has("MaxBytes': -1")),
+    ("the other resources of a config change with an unknown operation", r"IncrementalAlterConfigs\..*_-1_0", request_has("'ConfigOperation': 4")),
+    ("a batch with a negative timestamp", r"Produce\..*ErrorCode_-1_0", request_has("'timestamp': -5")),
+    ("Produce with offset deltas that are not consecutive", r"Produce\..*ErrorCode_-1_0", request_has("'defect': 'offsets'")),
+    ("share requests with an unknown topic id or a repeated entry", r"Share(Fetch|Acknowledge)\.ErrorCode_-1_0",
+     lambda found: has_repeats(found) or "super.users" in str(found.config) and request_has(r"'TopicId': '(?!<id \$[ab]>)")(found)),
+    ("a streams member with an endpoint whose topics are missing", r"StreamsGroupHeartbeat\.ErrorCode_-1_0",
+     lambda found: "'UserEndpoint': {" in str(found.steps)),
+    ("share state with a batch that ends before its start", r"WriteShareGroupState\..*_-1_0", lambda found: has_reversed_batch(found.steps)),
+    ("Ottla validates the topology first", r"StreamsGroupHeartbeat\.ErrorCode_\d+_130",
+     lambda found: request_has(r"'Epoch': -1|'SourceTopics': \[5")(found) or has_repeats(found)),
+    ("ShareFetch with a batch size of 0", r"ShareFetch\..*AcquiredRecords_value_value", request_has("'BatchSize': 0")),
+    ("the group of a rejected first commit", r"DescribeGroups\.Groups\.(ErrorCode_69_0|GroupState_value_value)|ListGroups\.Groups_\w+_value", follows_rejected_commit),
+    ("CreateTopics reports a negative default retention as -1", r"CreateTopics\.Topics\.Configs\.Value_.*", lambda found: (found.kafka, found.ottla) == ("-2", "-1")),
     ("ListOffsets by time continues", r"ListOffsets\..*_value_value", lambda found: found.kafka == -1 and after("DeleteRecords")(found)),
     ("ListOffsets for the maximum timestamp ignores", r"ListOffsets\..*_value_value", both(request_has("'Timestamp': -3"), after("DeleteRecords"))),
     ("ShareFetch can return the records that it releases", r"ShareFetch\.Responses.*Records.*", request_has(r"'AcknowledgeTypes': \[(1, )?2")),
-    ("If `__share_group_state` cannot be created", r"\w+_timeout_value", lambda found: "'ErrorCode': 38" in str(found.ottla)),
+    ("If `__share_group_state` cannot be created", r"(\w*Share\w+|DeleteGroups)_timeout_value",
+     lambda found: found.config.get("settings", {}).get("share.coordinator.state.topic.replication.factor", 1) is None),
+    ("rebalances after the downgrade", r"\w+Groups\.Groups\..*|JoinGroup_value_(waiting|timeout)|(Heartbeat|SyncGroup)\.ErrorCode_0_27", follows_static_downgrade),
     ("has the partition counts of internal topics", r"StreamsGroupDescribe\..*Topics\.Partitions_value_value", lambda found: found.kafka == 0),
     ("Kafka can lose the new one", r"DescribeUserScramCredentials\.Results(\.CredentialInfos)?_.*",
      both(after(r"'Deletions': \[\{"), lambda found: len(found.kafka) < len(found.ottla))),
     ("AddPartitionsToTxn without transactions", "AddPartitionsToTxn_timeout_value", request_has(r"'Transactions': \[\]")),
     ("Produce with offset deltas that are not consecutive", r".*Records\.Crc_value_value", after("'defect': 'offsets'")),
-    ("With `transaction.version` 0", r"(Produce|\w*Txn\w*)\..*ErrorCode_35_0", always),
-    ("If two assignors have the same number of votes", r"(ConsumerGroup|JoinGroup).*(Epoch|AssignorName|GenerationId|GroupState)_value_value", has_two_assignors),
+    ("With `transaction.version` 0", r"(Produce|\w*Txn\w*)\..*ErrorCode_35_0", lambda found: {"transaction.version=0", "3.9"} & set(found.config.get("format", ()))),
+    ("If two assignors have the same number of votes", r"(ConsumerGroup|JoinGroup).*(Epoch|AssignorName|GenerationId|GroupState|Assignment)_\w+", has_two_assignors),
     ("CreatePartitions uses the replication factor of partition 0", r"CreatePartitions.*_(0_39|39_0)", after("AlterPartitionReassignments")),
 ]

@@ -56,7 +56,8 @@ ADMIN = {
     "BrokerId ControllerId RemoveRaftVoter.VoterId": ([9], [-1]),
     "VoterId": ([1], [-1]),
     "VoterDirectoryId": ([UNKNOWN_ID], [NIL]),
-    "Listeners.Name": (["CONTROLLER"], ["OTHER", ""]),
+    # An empty name ends the controller process of Apache Kafka 4.4.0.
+    "Listeners.Name": (["CONTROLLER"], ["OTHER"]),
     "Listeners.Host UserEndpoint.Host": (["localhost"], [""]),
     "Port": ([1, 2], [0]),
     "ClusterId": ([None, CLUSTER_ID], ["other"]),

@@ -111,8 +111,8 @@ class Session:
 
     def _settle(self, api):
         self.cluster.wait_until_idle()
-        if len(self.cluster.nodes) > 1 and api in ("CreateTopics", "CreatePartitions", "AlterPartitionReassignments", "ElectLeaders"):
-            # Followers add a partition to their requests after replica.fetch.wait.max.ms.
+        if len(self.cluster.nodes) > 1 and api in ("CreateTopics", "CreatePartitions", "AlterPartitionReassignments", "ElectLeaders", "EndTxn", "InitProducerId"):
+            # Only after replica.fetch.wait.max.ms do followers add a partition to their requests, or get the end of a transaction from Kafka.
             for _ in range(3):
                 time.sleep(0.1)
                 self.cluster.wait_until_idle()

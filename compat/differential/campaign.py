@@ -48,13 +48,13 @@ class Campaign:
         config = {} if plain else generate_config(Random(seed))
         # Several nodes take much longer to become idle.
         requests = requests // config.get("nodes", 1) + 1
-        self.counts.update(["configurations", "configurations since the last new difference"])
         refusals = self.start(config)
         if any(refusals):
             self.counts["configurations refused"] += 1
             if not all(refusals):
                 self.report(f"start_{seed}", f"only one broker starts with {config}: {refusals}")
             return
+        self.counts.update(["configurations", "configurations since the last difference"])
         kafka, shrunk, end = self.clusters[0], {}, self.counts["requests"] + requests
         with closing(kafka.connect()) as connection:
             apis = {kafka.schemas.api(api["ApiKey"]): api["MaxVersion"] for api in connection.call("ApiVersions", 0, {})["ApiKeys"]}
@@ -62,7 +62,7 @@ class Campaign:
         for sequence in range(requests):
             generator = Generator(Random(f"{seed}-{sequence}"), config, kafka.schemas, versions)
             run = self.run(generator.steps(STEPS), generator.learn)
-            self.counts.update(dict.fromkeys(["requests", "requests since the last new difference"], len(run.steps)))
+            self.counts.update(dict.fromkeys(["requests", "requests since the last difference"], len(run.steps)))
             self.accepted.update(run.accepted)
             shrunk |= self.examine(config, run)
             if self.counts["requests"] >= end:
@@ -85,8 +85,9 @@ class Campaign:
                 run.steps.append(step)
                 run.answers.append(answers := kafka.run(step))
                 learn(answers)
-                found = differences(run.steps, answers, ottla.run(step, answers))
-                if any(is_placement(difference, run.steps) for difference in found):
+                found = differences(self.clusters[0].config, run.steps, answers, ottla.run(step, answers))
+                # Another placement explains other epochs and assignments, but no other error code.
+                if any(map(is_placement, found)) and not any(difference.path.endswith("ErrorCode") for difference in found):
                     run.accepted.append("placement")
                     break
                 run.accepted += {difference.entry for difference in found} - {None}
@@ -101,7 +102,7 @@ class Campaign:
         shrunk = {}
         for name, (difference, length) in run.found.items():
             if name in self.known:
-                self.found[name] += 1
+                self.count_difference(name)
             elif steps := self.shrink(name, config, run.steps[:length]):
                 shrunk[name] = steps
                 self.report(name, difference)
@@ -138,8 +139,11 @@ class Campaign:
     def report(self, name, details):
         print(f"new: {name}: {details}")
         self.known.add(name)
+        self.count_difference(name)
+
+    def count_difference(self, name):
         self.found[name] += 1
-        self.counts["requests since the last new difference"] = self.counts["configurations since the last new difference"] = 0
+        self.counts["requests since the last difference"] = self.counts["configurations since the last difference"] = 0
 
 
 def main():

@@ -32,7 +32,7 @@ def test_case(suite, cluster, path):
     if suite.record:
         write_case(path, config, steps, answers)
         return
-    found = [str(difference) for pair in zip(recorded, answers, strict=True) for difference in differences(steps, *pair) if not difference.entry]
+    found = [str(difference) for pair in zip(recorded, answers, strict=True) for difference in differences(config, steps, *pair) if not difference.entry]
     assert not found, "\n".join(found)
 
 

@@ -96,6 +96,9 @@ impl MarkerWriter {
         let Some(partition) = self.replicas.by_name(&name.topic, name.partition) else {
             return ready(ErrorCode::UnknownTopicOrPartition).boxed();
         };
+        if marker.producer_id < 0 || marker.producer_epoch < 0 {
+            return ready(ErrorCode::InvalidRequest).boxed();
+        }
         if *name.topic == *CONSUMER_OFFSETS {
             let ended = self.groups.end_transaction(name.partition, marker);
             return ended

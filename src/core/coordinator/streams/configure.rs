@@ -253,7 +253,7 @@ impl Counting<'_> {
         let differs = |name: &&str| repartitioned.fixed.contains(name) && self.count(name) != Some(common);
         if let Some(name) = internal.iter().copied().find(differs) {
             let message = format!(
-                "The repartition topic {name} has {} partitions, but the topics joined with it have {common}.",
+                "Number of partitions [{}] of repartition topic [{name}] doesn't match number of partitions [{common}] of the source topic.",
                 self.count(name).unwrap_or(0)
             );
             return Err(TopologyError::Topics(mispartitioned(message)));
@@ -306,7 +306,7 @@ fn one_of(partitions: &BTreeMap<String, i32>) -> Result<i32, TopologyError> {
             let all = partitions.iter().map(|(name, count)| format!("{name}={count}"));
             let all = all.collect::<Vec<_>>().join(", ");
             Err(TopologyError::Topics(mispartitioned(format!(
-                "These topics must have the same number of partitions: {all}"
+                "Following topics do not have the same number of partitions: [{{{all}}}]"
             ))))
         }
     }
@@ -350,7 +350,7 @@ fn missing_topics(
         let found = topics.partition_count(existing.id);
         if found != required.partitions {
             return Err(TopologyError::Topics(mispartitioned(format!(
-                "The internal topic {name} has {found} partitions instead of {}.",
+                "Existing topic {name} has different number of partitions: expected {}, found {found}",
                 required.partitions
             ))));
         }

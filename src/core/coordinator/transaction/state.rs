@@ -103,6 +103,8 @@ impl Transaction {
         for (topic, indexes) in added {
             all.entry(topic.clone()).or_default().extend(indexes);
         }
+        // No marker would ever remove a topic without partitions, so the transaction could not complete.
+        all.retain(|_, indexes| !indexes.is_empty());
         Self {
             partitions,
             start_ms: match self.state {
@@ -174,7 +176,7 @@ impl Transaction {
         partitions.iter().all(|(topic, indexes)| {
             self.partitions
                 .get(topic)
-                .is_some_and(|known| indexes.is_subset(known))
+                .map_or(indexes.is_empty(), |known| indexes.is_subset(known))
         })
     }
 
@@ -205,6 +207,7 @@ impl TryFrom<TransactionValue> for Transaction {
                 .or_default()
                 .extend(topic.partition_ids);
         }
+        partitions.retain(|_, indexes| !indexes.is_empty());
         Ok(Self {
             producer_id: value.producer_id,
             previous_producer_id: value.previous_producer_id,

@@ -58,7 +58,7 @@ impl Controller {
         }
         let mut records = Vec::new();
         let mut write = |(user, outcome): (String, Result<ScramChange, Problem>)| {
-            (user, outcome.map(|change| records.push(record(change))))
+            (user, outcome.and_then(record).map(|record| records.push(record)))
         };
         let response = by_user.into_iter().map(&mut write).collect();
         Outcome { records, response }
@@ -90,22 +90,21 @@ fn check(image: &Image, change: &ScramChange) -> Result<(), Problem> {
         ScramChange::Set(record) if record.iterations > ITERATIONS_MAX => {
             refuse(ErrorCode::UnacceptableCredential, "Too many iterations")
         }
-        ScramChange::Set(record) if record.stored_key.is_empty() => refuse(
-            ErrorCode::UnacceptableCredential,
-            "Salted password must not be empty",
-        ),
         ScramChange::Remove { .. } | ScramChange::Set(_) => Ok(()),
     }
 }
 
-fn record(change: ScramChange) -> Record {
+fn record(change: ScramChange) -> Result<Record, Problem> {
     match change {
-        ScramChange::Remove { user, mechanism } => RemoveUserScramCredentialRecord {
-            name: user,
+        ScramChange::Remove {
+            user: name,
             mechanism,
-        }
-        .into(),
-        ScramChange::Set(record) => record.into(),
+        } => Ok(RemoveUserScramCredentialRecord { name, mechanism }.into()),
+        ScramChange::Set(record) if record.stored_key.is_empty() => Err(Problem::new(
+            ErrorCode::UnacceptableCredential,
+            "Salted password must not be empty",
+        )),
+        ScramChange::Set(record) => Ok(record.into()),
     }
 }
 

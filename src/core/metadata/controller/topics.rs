@@ -106,13 +106,13 @@ impl Controller {
     ) -> Result<CreatedTopic, Problem> {
         validate_topic_name(&topic.name)?;
         refuse_existing(&draft.image, &topic.name)?;
+        let (topic, leader_epoch) = &split_leader_epoch(topic)?;
+        check_configs(topic, defaults)?;
         let partitions = if topic.assignments.is_empty() {
             self.placed_partitions(&draft.image, topic, defaults)?
         } else {
             assigned_partitions(&draft.image, topic)?
         };
-        let (topic, leader_epoch) = &split_leader_epoch(topic)?;
-        check_configs(topic, defaults)?;
         // Existing applications may need a coordinator or tiered storage for the first time while a broker is at its limit.
         if !is_internal_topic(&topic.name) && topic.name != REMOTE_LOG_METADATA_TOPIC {
             self.check_replica_limits(&draft.image, &partitions)?;

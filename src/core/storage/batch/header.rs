@@ -291,10 +291,6 @@ impl BatchHeader {
         self.length = i32::try_from(length).unwrap_or(i32::MAX);
     }
 
-    pub(crate) fn set_codec(&mut self, codec: Codec) {
-        self.attributes = self.attributes & !CODEC_MASK | codec.bits();
-    }
-
     /// Computes the checksum of this header and `body`.
     pub fn compute_crc(&self, body: &[u8]) -> u32 {
         let head = self.encode();

@@ -16,7 +16,7 @@ use ottla_base::limits::DECOMPRESSED_BATCH_BYTES_MAX;
 
 use super::compression::{self, Compression, CompressionType};
 use super::cursor::{Cursor, put_varint, put_varlong};
-use super::header::{CRC_FROM, NO_TIMESTAMP};
+use super::header::{CRC_FROM, NO_TIMESTAMP, attributes};
 use super::scan::Scanner;
 use super::work_budget::{LongWork, WorkBudget};
 use super::{BatchError, BatchHeader, Codec, HEADER_BYTES, TimestampType};
@@ -436,7 +436,14 @@ fn rebuild(
         let renumbered = renumber(&plain, valid.header.record_count)?;
         compression::compress(target, &mut renumbered.as_slice())?
     };
-    valid.header.set_codec(target.codec);
+    // As in Kafka, the new batch has no other flags of the client, such as a delete horizon.
+    let header = valid.header;
+    valid.header.attributes = attributes(
+        target.codec,
+        header.timestamp_type(),
+        header.is_transactional(),
+        header.is_control(),
+    );
     valid.header.set_body_bytes(body.len());
     valid.body = body.into();
     Ok(())

@@ -238,7 +238,9 @@ impl Lookup {
             return Err(ErrorCode::TopicAuthorizationFailed);
         }
         let index = wanted.partition_index;
-        if self.duplicates.contains(&(topic.clone(), index)) {
+        let is_isolation_unknown =
+            self.replica_id == CONSUMER && !matches!(self.isolation_level, 0 | READ_COMMITTED);
+        if is_isolation_unknown || self.duplicates.contains(&(topic.clone(), index)) {
             return Err(ErrorCode::InvalidRequest);
         }
         if !is_supported(wanted.timestamp, self.ctx.api_version) {

@@ -87,7 +87,8 @@ impl Produce {
                 topic = writable(ctx, &image, &data.topic);
             }
             let framed = only_batch(&mut data.records);
-            has_unknown_magic |= matches!(framed, Err(ValidationError::Corrupt));
+            // As in Kafka, the request fails as a whole only before its first transactional batch.
+            has_unknown_magic |= !has_transactional && matches!(framed, Err(ValidationError::Corrupt));
             let header = framed.as_ref().ok().copied();
             has_transactional |= header.is_some_and(|header| header.is_transactional());
             let summary = header.as_ref().map(|header| BatchSummary::of(header, acks));

@@ -135,7 +135,11 @@ fn not_appended(error: &ReplicaError, log_start_offset: i64) -> Failure {
     tracing::debug!(%error, "produce failed");
     let is_producers = matches!(
         error,
-        ReplicaError::Append(AppendError::InvalidProducerEpoch(_) | AppendError::OutOfOrderSequence(_))
+        ReplicaError::Append(
+            AppendError::InvalidProducerEpoch(_)
+                | AppendError::OutOfOrderSequence(_)
+                | AppendError::InvalidTxnState(_)
+        )
     );
     Failure {
         log_start_offset: if is_producers { log_start_offset } else { -1 },

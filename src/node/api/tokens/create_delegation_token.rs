@@ -64,7 +64,8 @@ fn check(
         return Err(ErrorCode::DelegationTokenAuthorizationFailed);
     }
     let mut renewers = request.renewers.iter();
-    if renewers.all(|renewer| &*renewer.principal_type == "User") {
+    let lacks_type = request.owner_principal_type.is_none() && owner != requester;
+    if !lacks_type && renewers.all(|renewer| &*renewer.principal_type == "User") {
         Ok(())
     } else {
         Err(ErrorCode::InvalidPrincipalType)

@@ -98,6 +98,7 @@ impl Partition {
         }
         Ok(ReadResult {
             diverging_epoch,
+            aborted: result.aborted.filter(|_| diverging_epoch.is_none()),
             ..result
         })
     }

@@ -104,8 +104,6 @@ impl GroupShard {
             let new = &subscribed.member;
             step = downgrade::downgrade_with(group, old, new, has_stale_target, update.topics, now)
                 .map_err(|_| ErrorCode::UnknownServerError)?;
-            // From now on, the group epoch serves as the generation. The previous epoch of the member is irrelevant.
-            subscribed.member.epoch = group.epoch;
         } else {
             update.assign(&mut subscribed, Some(&owned))?;
         }
