@@ -11,8 +11,8 @@ from _releases import HERE
 
 EXPECTED_FAILURES = HERE / "expected-failures.ini"
 DOCS = HERE.parent.parent / "docs" / "using"
-NOT_APPLICABLE = ("plugin", "internals")
-KINDS = (*NOT_APPLICABLE, "difference", "unreliable", "fault")
+NOT_APPLICABLE = ("plugin", "internals", "release")
+KINDS = (*NOT_APPLICABLE, "difference", "unreliable")
 
 
 @dataclass(frozen=True)
@@ -23,7 +23,6 @@ class Reason:
     # A regular expression that the message of each failed run must contain.
     failure: str
     patterns: list
-    intermittent: bool
 
     @property
     def kind(self):
@@ -31,7 +30,7 @@ class Reason:
 
     @property
     def may_pass(self):
-        return self.kind == "unreliable" or (self.kind == "fault" and self.intermittent)
+        return self.kind == "unreliable"
 
 
 def read_reasons():
@@ -41,7 +40,7 @@ def read_reasons():
     reasons = []
     for title in sections.sections():
         section, where = sections[title], f"{EXPECTED_FAILURES}: [{title}]"
-        reason = Reason(title, section.get("failure"), section.get("tests", "").split(), "intermittent" in section)
+        reason = Reason(title, section.get("failure"), section.get("tests", "").split())
         if reason.kind not in KINDS or not reason.failure or not reason.patterns:
             raise SystemExit(f"{where} needs `failure`, `tests` and one of the kinds {', '.join(KINDS)}")
         if reason.kind == "difference" and not (section.get("entry") and section["entry"] in differences):

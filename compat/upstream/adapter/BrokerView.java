@@ -48,6 +48,12 @@ public final class BrokerView extends ServerView {
     public View replicaManager() { return new ReplicaManagerView(this); }
     public LogManagerView logManager() { return new LogManagerView(this); }
 
+    /** A Java broker creates its socket server in its startup. */
+    @Override
+    public View socketServer() {
+        return state == BrokerState.NOT_RUNNING ? null : super.socketServer();
+    }
+
     public Optional<View> remoteLogManagerOpt() {
         return node.objectStore.map(store -> new View() {
             public Object storageManager() { return store.plugin(); }
