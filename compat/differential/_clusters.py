@@ -9,7 +9,6 @@ from pathlib import Path
 
 from _settings import BASE, INTERNAL_TOPICS
 
-import kafka_codec
 from broker import Broker, BrokerError, serves
 from harness import eventually
 from jvm import KAFKA_HOME, java_command
@@ -88,7 +87,7 @@ class Cluster:
             # The clock ids are those that clock_getcpuclockid(3) returns on Linux.
             return [time.clock_gettime_ns(~pid << 3 | 2) for pid in pids]
 
-        deadline = time.monotonic() + kafka_codec.PATIENCE_S * 2
+        deadline = time.monotonic() + 60
         while time.monotonic() < deadline:
             before = cpu_times()
             with suppress(FileNotFoundError, ProcessLookupError):  # A thread has ended.

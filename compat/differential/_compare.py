@@ -13,6 +13,8 @@ class Difference:
     config: dict
     steps: list
     step: dict
+    # The whole response of Ottla.
+    response: object
     path: str
     kafka: object
     ottla: object
@@ -47,7 +49,7 @@ class Difference:
 
 def differences(config, steps, kafka, ottla):
     """Compares the answers to one of `steps`."""
-    return [Difference(config, steps, step, *found) for step in steps if (number := str(step["n"])) in kafka | ottla
+    return [Difference(config, steps, step, ottla.get(number), *found) for step in steps if (number := str(step["n"])) in kafka | ottla
             for found in _compare(step["api"], kafka.get(number, "waiting"), ottla.get(number, "waiting"))]
 
 
@@ -133,6 +135,10 @@ def has_two_assignors(found):
     return {"range", "uniform"} <= {step["request"].get("ServerAssignor") for step in found.steps}
 
 
+def is_deletion_offset(found):
+    return 0 <= found.kafka < found.ottla and after(f"'producer'.*DeleteRecords.*'Offset': ({found.ottla}|-1)")(found)
+
+
 def has_reversed_batch(steps):
     return any(int(first) > int(last) for first, last in re.findall(r"'FirstOffset': (-?\d+), 'LastOffset': (-?\d+)", str(steps)))
 
@@ -153,18 +159,23 @@ def joins_without_change(found):
 
 
 def follows_unknown_join(found):
-    """Returns whether a JoinGroup with a member id may have reached a consumer or streams group after its last member has left."""
-    members = {}
+    """Returns whether a JoinGroup with a member id may have reached this consumer or streams group directly after its last member has left."""
+    has_left = {}
     for step in found.steps[:-1]:
         api, request = step["api"], step["request"]
         group = request.get("GroupId")
         if api.endswith("GroupHeartbeat") and request["MemberEpoch"] == 0:
-            members.setdefault(group, "joined")
-        elif group in members and (api == "LeaveGroup" or api.endswith("GroupHeartbeat") and request["MemberEpoch"] < 0):
-            members[group] = "left"
-        elif api == "JoinGroup" and request["MemberId"] and members.get(group) == "left":
-            return True
+            has_left[group] = False
+        elif group in has_left and (api == "LeaveGroup" or api.endswith("GroupHeartbeat") and request["MemberEpoch"] < 0):
+            has_left[group] = True
+        elif api == "JoinGroup" and request["MemberId"] and has_left.get(group) and group in f"{found.step}{found.response}":
+            # Kafka can lack offsets, but Ottla must not.
+            return "Committed" not in found.path or found.kafka == -1
     return False
+
+
+def response_has(pattern):
+    return lambda found: re.search(pattern, str(found.response))
 
 
 def request_has(pattern):
@@ -194,8 +205,8 @@ ACCEPTED = [
     ("repeats a waiting JoinGroup or SyncGroup", "(Join|Sync)Group_waiting_value", lambda found: found.ottla["ErrorCode"] == 27 and is_superseded(found)),
     ("leaves the group while its SyncGroup waits", "SyncGroup_waiting_value", lambda found: found.ottla["ErrorCode"] == 25 and "LeaveGroup" in str(found.steps)),
     ("assigns the partitions without an owner", r"ConsumerGroupHeartbeat\.(MemberEpoch|Assignment.*)_\w+_value", both(after("JoinGroup"), joins_without_change)),
-    ("an acknowledgement from before the start offset", r"Share(Fetch|Acknowledge)\.ErrorCode_-1_0", request_has("'FirstOffset': (-1|0|1),")),
-    ("ShareFetch with a negative size", r"ShareFetch\.Responses.*", request_has("'MaxBytes': -1")),
+    ("an acknowledgement from before the start offset", r"Share(Fetch|Acknowledge)\.ErrorCode_-1_0", response_has("ErrorCode': (121|42),")),
+    ("ShareFetch with a negative size", r"ShareFetch\.Responses(_|.*Records|.*\.Error).*", request_has("'MaxBytes': -1")),
     ("gets its assignment again", r"StreamsGroupHeartbeat\.\w+Tasks_null_(value|empty)", request_has(r"'ActiveTasks': \[")),
     ("AlterShareGroupOffsets starts a new group epoch", r".*ShareGroup.*Epoch_value_value", after("AlterShareGroupOffsets")),
     ("AlterShareGroupOffsets starts a new group epoch", r".*ShareGroup.*_(124_0|0_124)", lambda found: "AlterShareGroupOffsets" in str(found.steps)),
@@ -204,7 +215,9 @@ ACCEPTED = [
     ("the order of failed partitions in Fetch responses", "Fetch.Responses_value_value", lambda found: has_other_shape(found.kafka, found.ottla)),
     ("an unauthorized DescribeUserScramCredentials for all users", "DescribeUserScramCredentials_timeout_value", request_has("'Users': None")),
     ("JoinGroup with an unknown member id", r"(\w*Group\w*|\w*Offset(Commit|Fetch|Delete))\..*", follows_unknown_join),
-    ("never below the log start offset", r"(Fetch\..*LastStable|ListOffsets\..*)Offset_value_value", both(lambda found: found.kafka < found.ottla, after("'producer'.*DeleteRecords"))),
+    ("never below the log start offset", r"Fetch\..*LastStableOffset_value_value",
+     lambda found: 0 <= found.kafka < found.ottla and f"'LastStableOffset': {found.ottla}, 'LogStartOffset': {found.ottla}," in str(found.response)),
+    ("never below the log start offset", r"ListOffsets\..*Offset_value_value", both(request_has("'IsolationLevel': 1"), is_deletion_offset)),
     ("and those without a timestamp", r"ListOffsets\..*_value_value", both(request_has("'Timestamp': -3"), after("'timestamp': -"))),
     ("with UNKNOWN_SERVER_ERROR because of an exception", r"ShareFetch\.ErrorCode_\d+_42", request_has("'ShareAcquireMode': 2")),
     ("Many error messages and the documentation of settings have other words", r".*(ErrorMessage|StatusDetail|Documentation)_value_value", always),
@@ -222,7 +235,7 @@ ACCEPTED = [
     ("share requests with an unknown topic id or a repeated entry", r"Share(Fetch|Acknowledge)\.ErrorCode_-1_0",
      lambda found: has_repeats(found) or "super.users" in str(found.config) and request_has(r"'TopicId': '(?!<id \$[ab]>)")(found)),
     ("a streams member with an endpoint whose topics are missing", r"StreamsGroupHeartbeat\.ErrorCode_-1_0",
-     lambda found: "'UserEndpoint': {" in str(found.steps)),
+     both(lambda found: "'UserEndpoint': {" in str(found.steps), response_has("'StatusCode': [123]"))),
     ("share state with a batch that ends before its start", r"WriteShareGroupState\..*_-1_0", lambda found: has_reversed_batch(found.steps)),
     ("Ottla validates the topology first", r"StreamsGroupHeartbeat\.ErrorCode_\d+_130",
      lambda found: request_has(r"'Epoch': -1|'SourceTopics': \[5")(found) or has_repeats(found)),
@@ -234,7 +247,8 @@ ACCEPTED = [
     ("ShareFetch can return the records that it releases", r"ShareFetch\.Responses.*Records.*", request_has(r"'AcknowledgeTypes': \[(1, )?2")),
     ("If `__share_group_state` cannot be created", r"(\w*Share\w+|DeleteGroups)_timeout_value",
      lambda found: found.config.get("settings", {}).get("share.coordinator.state.topic.replication.factor", 1) is None),
-    ("rebalances after the downgrade", r"\w+Groups\.Groups\..*|JoinGroup_value_(waiting|timeout)|(Heartbeat|SyncGroup)\.ErrorCode_0_27", follows_static_downgrade),
+    ("rebalances after the downgrade", r"\w+Groups\.Groups\..*", both(follows_static_downgrade, response_has("PreparingRebalance"))),
+    ("rebalances after the downgrade", r"JoinGroup_value_(waiting|timeout)|(Heartbeat|SyncGroup)\.ErrorCode_0_27", follows_static_downgrade),
     ("has the partition counts of internal topics", r"StreamsGroupDescribe\..*Topics\.Partitions_value_value", lambda found: found.kafka == 0),
     ("Kafka can lose the new one", r"DescribeUserScramCredentials\.Results(\.CredentialInfos)?_.*",
      both(after(r"'Deletions': \[\{"), lambda found: len(found.kafka) < len(found.ottla))),

@@ -1,6 +1,7 @@
 """Sends generated configurations and requests to Apache Kafka and to $OTTLA_BIN, and saves each new kind of difference as a short case."""
 
 import argparse
+import os
 import shutil
 import signal
 import sys
@@ -150,10 +151,14 @@ def main():
     parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.ArgumentDefaultsHelpFormatter)
     parser.add_argument("--seed", type=int, default=1, help="seed of the first configuration; the others use the following numbers")
     parser.add_argument("--configs", type=int, default=200, help="number of configurations")
-    parser.add_argument("--requests", type=int, default=500, help="requests for each configuration")
+    parser.add_argument("--requests", type=int, default=500, help="requests for each configuration, divided by its nodes; sequences always finish")
     parser.add_argument("--plain", action="store_true", help="use the base configuration for all seeds")
     parser.add_argument("--out", type=Path, default=TARGET / "differential", help="directory of the cases; those in it are not shrunk again")
     options = parser.parse_args()
+    if min(options.configs, options.requests) < 1:
+        parser.error("--configs and --requests must be at least 1")
+    if not os.access(binary := os.environ.get("OTTLA_BIN", ""), os.X_OK):
+        parser.error(f"OTTLA_BIN: {binary} is not an executable file")
     (options.out / "unrepeated").mkdir(parents=True, exist_ok=True)
     signal.signal(signal.SIGTERM, signal.default_int_handler)
     sys.stdout.reconfigure(line_buffering=True)
@@ -176,7 +181,7 @@ def main():
             for cluster in campaign.clusters:
                 cluster.close()
             for title, counts in ("accepted", campaign.accepted), ("not accepted", campaign.found):
-                print(f"{title}:", *(f"{count:7} {name}" for name, count in counts.most_common()), sep="\n")
+                print(f"{title}: {len(counts)} kinds of differences", *(f"{count:7} {name}" for name, count in counts.most_common()), sep="\n")
     return bool(campaign.found)
 
 

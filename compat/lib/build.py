@@ -5,6 +5,7 @@ import hashlib
 import os
 import shutil
 import subprocess
+import sys
 from contextlib import contextmanager
 from pathlib import Path
 
@@ -36,6 +37,7 @@ def once(name, inputs, build):
         if stamp.exists() and stamp.read_text() == digest:
             return
         stamp.unlink(missing_ok=True)
+        print(f"Preparing {name}", file=sys.stderr, flush=True)
         build()
         stamp.write_text(digest)
 

@@ -72,12 +72,13 @@ def judge(name, runs, reasons):
     return [(run, *verdict(run)) for run in runs]
 
 
-def write_junit(path, verdicts):
-    """Expected failures appear as skipped, with their reason."""
+def write_junit(path, tests, verdicts):
+    """Expected failures appear as skipped, with their reason. Tests without a result appear as failed."""
     suite = ElementTree.Element("testsuite", name="upstream")
-    for test, runs in verdicts.items():
-        for run, verdict, explanation in runs:
-            name = f"{test.name.partition('#')[2]} {run['name']}"
+    for test in tests:
+        method = test.name.partition("#")[2]
+        for run, verdict, explanation in verdicts.get(test, [({"name": method, "seconds": 0}, "unexpected", "The test has not run.")]):
+            name = run["name"] if run["name"].startswith(method) else f"{method} {run['name']}"
             case = ElementTree.SubElement(suite, "testcase", classname=test.class_name, name=name, time=str(run["seconds"]))
             if verdict != "passed":
                 ElementTree.SubElement(case, "failure" if verdict == "unexpected" else "skipped", message=explanation)

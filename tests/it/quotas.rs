@@ -144,7 +144,12 @@ fn a_consumer_that_had_too_much_is_sent_nothing_until_its_time_is_over() {
     // it.
     let large = create_topic(&mut client, "large");
     produce(&mut client, &large, 50_000);
-    while fetch(&mut client, &large).0.is_empty() {
+    loop {
+        let (records, throttle_ms) = fetch(&mut client, &large);
+        if !records.is_empty() {
+            assert!(throttle_ms > 2000, "all of its bytes count: {throttle_ms}");
+            break;
+        }
         assert!(Instant::now() < until, "a large batch is never sent");
     }
 }

@@ -116,7 +116,8 @@ public final class Runner implements TestExecutionListener {
         double seconds = (System.currentTimeMillis() - startedMs) / 1000.0;
         Run run = new Run(name(id), status, errors.isEmpty() ? "" : describe(errors.get(0)), seconds, !CurrentTest.nodes().isEmpty());
         // Some tests of Connect leave their cluster running for the next one.
-        if (!classHasCluster && (status.equals("failed") || CurrentTest.nodes().stream().noneMatch(Node::isAlive))) {
+        boolean sharesCluster = errors.isEmpty() && id.getUniqueId().contains(".connect.") && CurrentTest.nodes().stream().anyMatch(Node::isAlive);
+        if (!classHasCluster && !sharesCluster) {
             CurrentTest.closeNodes();
         }
         add(id, run);

@@ -122,7 +122,7 @@ impl ClientQuotas {
             .record(self.request_time.windows, amount, now_ms);
     }
 
-    /// Returns the time of these requests in the last windows, in percent of one thread.
+    /// Returns the time of the exempt requests in the last windows, in percent of one thread.
     pub fn exempt_time(&self, now_ms: i64) -> f64 {
         self.exempt_time
             .lock()

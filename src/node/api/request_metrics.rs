@@ -294,7 +294,7 @@ impl Histogram {
                 below += f64::from(*count);
                 below > 0.0 && below >= all * share
             });
-            bucket.map_or(f64::NAN, |bucket| middle(bucket))
+            bucket.map_or(f64::NAN, middle)
         };
         shares.iter().map(quantile).collect()
     }

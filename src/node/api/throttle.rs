@@ -206,17 +206,20 @@ impl Ctx {
     /// records.
     pub fn may_fetch(&self, bytes: usize) -> bool {
         let Some(usage) = &self.usage else { return true };
-        // A single batch can exceed the quota of a whole window, so the recorded amount is limited to that quota.
-        // Otherwise the consumer would never make progress, as happens in Kafka.
-        let most = self.fetched_bytes_max();
-        let amount = if most == 0 { bytes } else { bytes.min(most) } as f64;
+        // A batch above the quota of all windows would never fit. It is sent if the consumer is within its quota before.
+        let is_oversized = bytes > self.fetched_bytes_max();
+        let amount = if is_oversized { 0.0 } else { bytes as f64 };
         let now_ms = self.now_ms();
         self.charge(usage, Measured::RequestTime, usage.lap(), now_ms);
         self.charge(usage, Measured::FetchedBytes, amount, now_ms);
         if usage.is_throttled() {
             self.revert_fetched(amount, now_ms);
+            return false;
         }
-        !usage.is_throttled()
+        if is_oversized {
+            self.record_fetched(bytes);
+        }
+        true
     }
 
     /// Records bytes that are sent to a consumer regardless of its quota. If they exceed the quota, the consumer is

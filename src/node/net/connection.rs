@@ -109,7 +109,7 @@ pub async fn serve<T: Transport>(
         limits,
         opened: now,
         needs_login: login_bytes_max.is_some(),
-        last_frame: now,
+        last_active: now,
         frame_started: None,
         write_stalled: None,
         muted_until: None,
@@ -146,7 +146,7 @@ struct Connection<T> {
     opened: Instant,
     /// The listener requires authentication, and the client has not completed it.
     needs_login: bool,
-    last_frame: Instant,
+    last_active: Instant,
     /// When the first byte of the current partial frame arrived.
     frame_started: Option<Instant>,
     /// When the socket stopped accepting data while responses were waiting.
@@ -191,6 +191,7 @@ impl<T: Transport> Connection<T> {
                 Event::Writable => self.write()?,
                 Event::Loaded(loaded) => self.write_loaded(loaded?)?,
                 Event::Response(response) => {
+                    self.last_active = Instant::now();
                     self.queue_response(response)?;
                     if self.needs_login {
                         self.record_login();
@@ -313,8 +314,8 @@ impl<T: Transport> Connection<T> {
             if self.needs_login {
                 self.record_login();
             }
-            self.last_frame = Instant::now();
-            self.activity.record_request(self.last_frame);
+            self.last_active = Instant::now();
+            self.activity.record_request(self.last_active);
         }
         self.update_frame_deadline();
         if has_responses { self.write() } else { Ok(()) }
@@ -426,7 +427,7 @@ impl<T: Transport> Connection<T> {
         let mut deadline = if self.needs_login {
             self.opened + self.limits.login_max
         } else {
-            self.last_frame + self.limits.idle_max
+            self.last_active + self.limits.idle_max
         };
         let frame_deadline = self.frame_started.map(|at| at + self.limits.started_frame_max);
         let stalled = self.write_stalled.map(|at| at + self.limits.write_stall_max);
@@ -457,11 +458,13 @@ impl<T: Transport> Connection<T> {
         {
             return Err(Closed::SlowReader(self.limits.write_stall_max));
         }
-        if !self.needs_login && over(self.last_frame, self.limits.idle_max) {
-            if self.in_flight.is_empty() && self.is_written() {
+        if !self.needs_login && over(self.last_active, self.limits.idle_max) {
+            // Waiting requests keep the connection open only while its socket is read, which detects a disconnect.
+            let is_waiting = !self.in_flight.is_empty() && self.may_read();
+            if !is_waiting && self.frame_started.is_none() && self.is_written() {
                 return Err(Closed::Idle(self.limits.idle_max));
             }
-            self.last_frame = now;
+            self.last_active = now;
         }
         Ok(())
     }

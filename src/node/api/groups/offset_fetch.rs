@@ -87,10 +87,7 @@ impl Fetched {
 
 fn requested_groups(request: &OffsetFetchRequest, version: i16) -> Vec<RequestedGroup> {
     if version >= 8 {
-        let mut seen = HashSet::new();
-        let groups = request.groups.iter();
-        let groups = groups.filter(|group| seen.insert(&group.group_id));
-        return groups.map(requested_group).collect();
+        return merged(&request.groups);
     }
     let topic = |topic: &OffsetFetchRequestTopic| FetchTopic {
         topic_id: Uuid::nil(),
@@ -107,6 +104,25 @@ fn requested_groups(request: &OffsetFetchRequest, version: i16) -> Vec<Requested
         member_id: None,
         member_epoch: -1,
     }]
+}
+
+/// Returns each group once, with the topics of all its entries.
+fn merged(entries: &[OffsetFetchRequestGroup]) -> Vec<RequestedGroup> {
+    let (mut groups, mut positions) = (Vec::<RequestedGroup>::new(), HashMap::new());
+    for entry in entries {
+        let (group, position) = (
+            requested_group(entry),
+            *positions.entry(&entry.group_id).or_insert(groups.len()),
+        );
+        match groups.get_mut(position) {
+            None => groups.push(group),
+            Some(first) => match (&mut first.topics, group.topics) {
+                (Some(topics), Some(more)) => topics.extend(more),
+                (topics, _) => *topics = None,
+            },
+        }
+    }
+    groups
 }
 
 fn requested_group(group: &OffsetFetchRequestGroup) -> RequestedGroup {

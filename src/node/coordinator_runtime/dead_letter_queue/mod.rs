@@ -234,9 +234,10 @@ impl DeadLetterWriter {
     }
 
     async fn build(&self, letters: &DeadLetters, queue: &Queue) -> Result<Batch, WriteError> {
-        let downloaded = match letters.ranges.first().filter(|_| queue.copies_records) {
-            Some(range) => originals::download(&letters.source, range.first_offset, self.timeout).await,
-            None => Bytes::new(),
+        let downloaded = if queue.copies_records {
+            originals::download(letters, self.timeout).await
+        } else {
+            Bytes::new()
         };
         let last_downloaded = headers_in(&downloaded).map_while(Result::ok).last();
         let spec = BatchSpec {

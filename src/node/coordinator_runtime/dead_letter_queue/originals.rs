@@ -3,14 +3,15 @@
 
 use std::error::Error;
 use std::iter::Peekable;
-use std::sync::{Arc, LazyLock};
+use std::sync::LazyLock;
 use std::time::{Duration, Instant};
 
 use bytes::Bytes;
 use ottla_base::limits::DECOMPRESSED_BATCH_BYTES_MAX;
 use ottla_base::log_limit::LogLimit;
 use ottla_replica::remote::RemoteReader;
-use ottla_replica::{Partition, ReplicaError, WaitingReader};
+use ottla_replica::share::dead_letters::DeadLetters;
+use ottla_replica::{ReplicaError, WaitingReader};
 use ottla_storage::batch::{AnyBatch, Record, Records, records};
 use ottla_storage::batch_iter::{BatchIter, headers_in};
 use ottla_storage::{Blocking, Log, ReadBound, ReadError, ReadOptions};
@@ -23,28 +24,48 @@ static LOG_LIMIT: LazyLock<LogLimit> = LazyLock::new(LogLimit::default);
 pub(super) const DECOMPRESSED_BYTES_MAX: usize = 16 << 20;
 
 const DOWNLOAD_BYTES: usize = 1 << 20;
+/// No download wakes a read that the tier has postponed.
+const DOWNLOAD_RETRY: Duration = Duration::from_millis(500);
 
-/// Returns the batches from `offset` on if they are only in remote storage. The result is empty if they are local, or if their
-/// download fails.
-pub(super) async fn download(source: &Arc<Partition>, offset: i64, wait_max: Duration) -> Bytes {
-    if !(source.log().log_start_offset()..source.log().local_start_offset()).contains(&offset) {
-        return Bytes::new();
-    }
+/// Returns the batches from the first record that still exists, if it is only in remote storage. The result is empty if it is
+/// local, or if no download succeeds within `wait_max`.
+pub(super) async fn download(letters: &DeadLetters, wait_max: Duration) -> Bytes {
+    let (source, deadline) = (&letters.source, tokio::time::Instant::now() + wait_max);
     let reader = WaitingReader::new(ReadBound::HighWatermark);
     let _registration = source.register_reader(&reader);
-    let options = ReadOptions {
-        blocking: Blocking::Forbidden,
-        ..ReadOptions::new(offset, DOWNLOAD_BYTES, ReadBound::HighWatermark)
-    };
-    let downloaded = tokio::time::timeout(wait_max, async {
-        loop {
-            match source.read_remote(&options, RemoteReader::default()) {
-                Err(ReplicaError::RemotePending) => drop(reader.woken().await),
-                read => return read.ok()?.downloaded,
+    while let Some(offset) = first_remote_offset(letters) {
+        let options = ReadOptions {
+            blocking: Blocking::Forbidden,
+            ..ReadOptions::new(offset, DOWNLOAD_BYTES, ReadBound::HighWatermark)
+        };
+        match source.read_remote(&options, RemoteReader::default()) {
+            Ok(read) => return read.downloaded.unwrap_or_default(),
+            Err(ReplicaError::RemotePending | ReplicaError::Remote(_))
+                if tokio::time::Instant::now() < deadline =>
+            {
+                let _ = tokio::time::timeout(DOWNLOAD_RETRY, reader.woken()).await;
+            }
+            Err(error) => {
+                log_failure(&source.log(), offset, &error);
+                break;
             }
         }
-    });
-    downloaded.await.ok().flatten().unwrap_or_default()
+    }
+    Bytes::new()
+}
+
+fn first_remote_offset(letters: &DeadLetters) -> Option<i64> {
+    let log = letters.source.log();
+    let start = log.log_start_offset();
+    let range = letters.ranges.iter().find(|range| range.last_offset >= start)?;
+    Some(range.first_offset.max(start)).filter(|offset| *offset < log.local_start_offset())
+}
+
+fn log_failure(log: &Log, offset: i64, error: &dyn Error) {
+    if let Some(suppressed) = LOG_LIMIT.admit(Instant::now()) {
+        let partition = log.topic_partition();
+        warn!(%partition, offset, %error, suppressed, "failed to read records; their dead letters have no key and value");
+    }
 }
 
 pub(super) struct Originals<'a> {
@@ -75,10 +96,8 @@ impl<'a> Originals<'a> {
     pub fn get(&mut self, offset: i64) -> Option<Record> {
         if offset >= self.next_offset
             && let Err(error) = self.read_batch(offset)
-            && let Some(suppressed) = LOG_LIMIT.admit(Instant::now())
         {
-            let partition = self.log.topic_partition();
-            warn!(%partition, offset, %error, suppressed, "failed to read records; their dead letters have no key and value");
+            log_failure(self.log, offset, &*error);
         }
         let records = self.records.as_mut()?;
         loop {

@@ -348,7 +348,7 @@ families! {
     REQUEST_QUOTA_RATE Gauge "kafka_server_request_request_time" ["user" "client_id"]
         "Time spent on requests, in percent of one thread.";
     REQUEST_QUOTA_THROTTLE Gauge "kafka_server_request_throttle_time" ["user" "client_id"]
-        "Average throttle time in milliseconds because of request_percentage; NaN without throttling.";
+        "Average throttle time in milliseconds because of request_percentage, or from the controller; NaN without throttling.";
     EXEMPT_REQUEST_TIME Gauge "kafka_server_request_exempt_request_time" []
         "Time spent on the requests of other nodes, in percent of one thread. It is measured while any client quota is set.";
     THROTTLED_REQUESTS Counter "ottla_throttled_requests_total" ["request"]

@@ -18,7 +18,7 @@ use tokio::time::Instant;
 /// dropped.
 #[derive(Clone, Copy, Debug)]
 struct Memory {
-    /// Maximum burst after a pause, in seconds at the configured rate: one window.
+    /// Maximum burst after a short pause, in seconds at the configured rate: one window.
     burst_max_s: f64,
     /// Maximum delay after a burst, in seconds: all windows.
     delay_max_s: f64,
@@ -119,7 +119,7 @@ impl Throttle {
         if let Some(budget) = &mut *self.0.lock() {
             budget.refill();
             let now_ms = budget.age_ms();
-            // As in Kafka, the time before the first transfer in the windows permits no additional bytes.
+            // As in Kafka, an idle throttle accumulates no burst.
             if budget.rate.per_second(budget.memory.windows(), now_ms) == 0.0 {
                 budget.left = budget.left.min(0.0);
             }
