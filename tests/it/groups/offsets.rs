@@ -125,12 +125,15 @@ fn duplicate_groups_and_partitions_are_returned_once() {
         topics[0].partition_indexes = vec![0; 100];
         *topics = vec![topics[0].clone(); 100];
     }
+    request.groups[99].topics.as_mut().unwrap()[0]
+        .partition_indexes
+        .push(1);
     let response = client.call(9, &request);
     let [group] = &response.groups[..] else {
         panic!("{} groups", response.groups.len())
     };
     let partitions = group.topics.iter().flat_map(|topic| &topic.partitions);
-    assert_eq!(partitions.count(), 1);
+    assert_eq!(partitions.count(), 2);
 }
 
 #[test]
