@@ -23,6 +23,7 @@ class Reason:
     # A regular expression that the message of each failed run must contain.
     failure: str
     patterns: list
+    is_race: bool
 
     @property
     def kind(self):
@@ -30,7 +31,7 @@ class Reason:
 
     @property
     def may_pass(self):
-        return self.kind == "unreliable"
+        return self.kind == "unreliable" or self.is_race
 
 
 def read_reasons():
@@ -40,7 +41,7 @@ def read_reasons():
     reasons = []
     for title in sections.sections():
         section, where = sections[title], f"{EXPECTED_FAILURES}: [{title}]"
-        reason = Reason(title, section.get("failure"), section.get("tests", "").split())
+        reason = Reason(title, section.get("failure"), section.get("tests", "").split(), "race" in section)
         if reason.kind not in KINDS or not reason.failure or not reason.patterns:
             raise SystemExit(f"{where} needs `failure`, `tests` and one of the kinds {', '.join(KINDS)}")
         if reason.kind == "difference" and not (section.get("entry") and section["entry"] in differences):

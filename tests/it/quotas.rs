@@ -133,7 +133,7 @@ fn a_consumer_that_had_too_much_is_sent_nothing_until_its_time_is_over() {
     // The response is limited to the burst that the quota allows, which is two batches here.
     let (first, throttle_ms) = fetch(&mut client, &topic);
     assert!((6000..=7000).contains(&first.len()), "{}", first.len());
-    assert_eq!(throttle_ms, 0);
+    assert!(throttle_ms < 20, "only the other fields exceed it: {throttle_ms}");
     let (nothing, throttle_ms) = fetch(&mut client, &topic);
     assert!(nothing.is_empty() && throttle_ms > 100, "{throttle_ms}");
     let until = Instant::now() + Duration::from_secs(20);

@@ -1,7 +1,7 @@
 //! The path of a user's Kafka requests: in process to this node, and with the credentials of this node to other brokers
 //! (decision 24).
 
-use std::sync::atomic::{AtomicUsize, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
@@ -82,6 +82,8 @@ pub(super) struct UserTransport {
     dedicated: Mutex<Option<BrokerPeers>>,
     account: Account,
     paces_fetches: bool,
+    /// Whether `local` is muted for longer than this request may wait.
+    is_muted: AtomicBool,
     declared: Vec<Permission>,
     /// Permissions of the requests to other brokers, since the last request that this node may have denied.
     relayed: Mutex<Vec<Permission>>,
@@ -103,6 +105,7 @@ impl UserTransport {
             dedicated: Mutex::default(),
             account,
             paces_fetches,
+            is_muted: AtomicBool::new(false),
             declared,
             relayed: Mutex::default(),
         }
@@ -236,6 +239,9 @@ impl UserTransport {
         request: UntypedRequest<'_>,
         limit: Duration,
     ) -> Result<(i16, Bytes), PeerError> {
+        if self.is_muted.load(Ordering::Relaxed) {
+            return Err(not_sent(address, "the user is throttled"));
+        }
         self.record_local(request.key());
         let (version, body) = self
             .local
@@ -245,12 +251,12 @@ impl UserTransport {
             // The broker has counted the bytes, but its throttle time applies only to this HTTP request.
             self.throttles().record(&self.ctx, Measured::ProducedBytes, 0);
         } else if request.key() == FETCH && !self.paces_fetches {
-            // The response starts with the throttle time, and has no records if there is one.
+            // The response starts with the throttle time.
             let throttle_ms = body.first_chunk().map_or(0, |field| u32::from_be_bytes(*field));
             let wait = Duration::from_millis(throttle_ms.into());
             if wait > WAIT_MAX {
                 self.throttles().extend(&self.ctx, Measured::FetchedBytes, wait);
-                return Err(not_sent(address, "the user is throttled"));
+                self.is_muted.store(true, Ordering::Relaxed);
             }
         }
         Ok((version, body))

@@ -39,6 +39,10 @@ pub fn handle(ctx: &Ctx, mut request: TxnOffsetCommitRequest) -> MaybeReady<TxnO
     let ctx = ctx.clone();
     MaybeReady::later(async move {
         let transaction = match verify(&ctx, &request).await {
+            // Without the verification, no coordinator has checked the producer.
+            Ok(_) if request.producer_id < 0 || request.producer_epoch < 0 => {
+                return response(results.fail(ErrorCode::InvalidRequest), version);
+            }
             Ok(transaction) => transaction,
             Err(error) => return response(results.fail(unverified(error)), version),
         };
