@@ -278,6 +278,48 @@ fn connections_beyond_the_delayed_closes_are_also_refused() {
 }
 
 #[test]
+fn denied_requests_of_the_apis_between_nodes_are_throttled() {
+    use kafka_protocol::messages::create_acls_request::AclCreation;
+    use kafka_protocol::messages::{CreateAclsRequest, WriteTxnMarkersRequest};
+    const CLUSTER: i8 = 4;
+    const DESCRIBE: i8 = 8;
+    const ALLOW: i8 = 3;
+
+    let node = Node::start_with(&[
+        (
+            "authorizer.class.name",
+            "org.apache.kafka.metadata.authorizer.StandardAuthorizer",
+        ),
+        ("allow.everyone.if.no.acl.found", "true"),
+    ]);
+    assert_eq!(
+        set(
+            &mut node.client(),
+            &[("client-id", Some("it"))],
+            "request_percentage",
+            Some(0.000_001)
+        ),
+        0
+    );
+    let acl = AclCreation::default()
+        .with_resource_type(CLUSTER)
+        .with_resource_name(text("kafka-cluster"))
+        .with_principal(text("User:other"))
+        .with_host(text("*"))
+        .with_operation(DESCRIBE)
+        .with_permission_type(ALLOW);
+    let created = node
+        .client()
+        .call(3, &CreateAclsRequest::default().with_creations(vec![acl]));
+    assert_eq!(created.results[0].error_code, 0);
+    let (mut client, started) = (node.client(), Instant::now());
+    for _ in 0..2 {
+        client.call(1, &WriteTxnMarkersRequest::default());
+    }
+    assert!(started.elapsed() >= Duration::from_millis(900));
+}
+
+#[test]
 fn responses_without_records_count_towards_the_byte_rate() {
     let node = Node::start_with(&WINDOWS);
     let mut client = node.client();

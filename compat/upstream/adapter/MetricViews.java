@@ -97,9 +97,9 @@ public final class MetricViews {
         return metrics;
     }
 
-    static Metrics kafkaMetrics(Node node) {
+    static Metrics kafkaMetrics(Node node, List<NodeMetrics.Sample> samples) {
         Metrics metrics = new Metrics();
-        for (NodeMetrics.Sample sample : node.metrics.scrape("kafka_server_")) {
+        for (NodeMetrics.Sample sample : samples) {
             Name name = NODE_NAMES.get(sample.name());
             if (name != null) {
                 Map<String, String> tags = new HashMap<>();

@@ -8,6 +8,7 @@ import java.util.List;
 import java.util.Map;
 import java.util.OptionalDouble;
 import java.util.Set;
+import java.util.concurrent.ConcurrentHashMap;
 import java.util.concurrent.locks.ReentrantLock;
 import java.util.regex.Pattern;
 import org.apache.kafka.common.utils.Utils;
@@ -21,7 +22,7 @@ final class NodeMetrics {
     private final Node node;
     private final int port = Listeners.freePort();
     private final ReentrantLock fairLock = new ReentrantLock(true);
-    private String page;
+    private Page page;
     private long requestedNs;
 
     record Sample(String name, Map<String, String> labels, double value) {
@@ -29,6 +30,13 @@ final class NodeMetrics {
             Map<String, String> labels = new LinkedHashMap<>();
             LABEL.matcher(line).results().forEach(label -> labels.put(label.group(1), label.group(2).translateEscapes()));
             return new Sample(line.split("[{ ]", 2)[0], labels, Double.parseDouble(line.substring(line.lastIndexOf(' ') + 1)));
+        }
+    }
+
+    /** One scrape. Some tests read it from 80 threads, so each prefix is parsed once. */
+    private record Page(List<String> lines, Map<String, List<Sample>> byPrefix) {
+        List<Sample> samples(String prefix) {
+            return byPrefix.computeIfAbsent(prefix, key -> lines.stream().filter(line -> line.startsWith(key)).map(Sample::parse).toList());
         }
     }
 
@@ -64,16 +72,16 @@ final class NodeMetrics {
 
     private List<Sample> scrape(String prefix, long ageMaxMs) {
         long sinceNs = System.nanoTime() - ageMaxMs * 1_000_000;
-        return node.isAlive() ? pageSince(sinceNs).lines().filter(line -> line.startsWith(prefix)).map(Sample::parse).toList() : List.of();
+        return node.isAlive() ? pageSince(sinceNs).samples(prefix) : List.of();
     }
 
     /** Threads that wait here share the next scrape. */
-    private String pageSince(long sinceNs) {
+    private Page pageSince(long sinceNs) {
         fairLock.lock();
         try {
             if (page == null || requestedNs - sinceNs < 0) {
                 long nowNs = System.nanoTime();
-                page = request();
+                page = new Page(request().lines().toList(), new ConcurrentHashMap<>());
                 requestedNs = nowNs;
             }
             return page;

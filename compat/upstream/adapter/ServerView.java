@@ -2,6 +2,7 @@ package upstream;
 
 import java.net.InetAddress;
 import java.util.Comparator;
+import java.util.List;
 import java.util.Map;
 import java.util.Optional;
 import java.util.OptionalInt;
@@ -26,6 +27,8 @@ abstract class ServerView implements View {
     final Node node;
     private Properties defaultConfig = new Properties();
     private Properties nodeConfig = new Properties();
+    private List<NodeMetrics.Sample> lastSamples;
+    private Metrics metrics;
 
     ServerView(SharedServer shared) {
         node = CurrentTest.node(shared);
@@ -51,8 +54,19 @@ abstract class ServerView implements View {
     public String logIdent() { return ""; }
     public String clusterId() { return node.shared.clusterId(); }
     public KRaftMetadataCache metadataCache() { return StandIn.forwarding(KRaftMetadataCache.class, node.metadata::cache); }
-    public Metrics metrics() { return MetricViews.kafkaMetrics(node); }
     public View quotaManagers() { return new QuotasView(node); }
+
+    /** Threads that share a scrape also share its registry. */
+    public Metrics metrics() {
+        List<NodeMetrics.Sample> samples = node.metrics.scrape("kafka_server_");
+        synchronized (this) {
+            if (samples != lastSamples) {
+                lastSamples = samples;
+                metrics = MetricViews.kafkaMetrics(node, samples);
+            }
+            return metrics;
+        }
+    }
 
     public Optional<Plugin<Authorizer>> authorizerPlugin() {
         return Optional.of(node).filter(Node::hasAuthorizer)

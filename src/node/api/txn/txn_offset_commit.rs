@@ -40,7 +40,7 @@ pub fn handle(ctx: &Ctx, mut request: TxnOffsetCommitRequest) -> MaybeReady<TxnO
     MaybeReady::later(async move {
         let transaction = match verify(&ctx, &request).await {
             // Without the verification, no coordinator has checked the producer.
-            Ok(_) if request.producer_id < 0 || request.producer_epoch < 0 => {
+            Ok(_) if (request.producer_id == -1) != (request.producer_epoch == -1) => {
                 return response(results.fail(ErrorCode::InvalidRequest), version);
             }
             Ok(transaction) => transaction,
