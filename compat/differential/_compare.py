@@ -245,6 +245,7 @@ ACCEPTED = [
     ("the other partitions of AlterShareGroupOffsets", r"AlterShareGroupOffsets\.ErrorCode_-1_0", request_has("'PartitionIndex': -1")),
     ("joins again with another instance id", r"\w+\.Groups\.GroupState_value_value",
      both(lambda found: (found.kafka, found.ottla) == ("Stable", "Reconciling"), after("'InstanceId': 'other'"))),
+    ("If the request only reads", r"Metadata\.(Brokers_empty|ClusterId_null|ControllerId_value)_value", request_has(r"'0x0{32}', 'Name': None")),
     ("share state with a batch that ends before its start", r"WriteShareGroupState\..*_-1_0", lambda found: has_reversed_batch(found.steps)),
     ("Ottla validates the topology first", r"StreamsGroupHeartbeat\.ErrorCode_\d+_130",
      lambda found: request_has(r"'Epoch': -1|'SourceTopics': \[5")(found) or has_repeats(found)),

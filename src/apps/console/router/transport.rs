@@ -72,6 +72,9 @@ impl Brokers {
     }
 }
 
+/// Size of a Fetch response without partitions, in the version in which it is largest.
+const EMPTY_FETCH_BYTES_MAX: usize = 14;
+
 /// Transport of one HTTP request.
 pub(super) struct UserTransport {
     brokers: Arc<Brokers>,
@@ -257,6 +260,10 @@ impl UserTransport {
             if wait > WAIT_MAX {
                 self.throttles().extend(&self.ctx, Measured::FetchedBytes, wait);
                 self.is_muted.store(true, Ordering::Relaxed);
+                // The client would wait after a response without partitions.
+                if body.len() <= EMPTY_FETCH_BYTES_MAX {
+                    return Err(not_sent(address, "the user is throttled"));
+                }
             }
         }
         Ok((version, body))

@@ -123,7 +123,7 @@ impl Client {
     /// Sends one Fetch request for partitions of one topic, with the fetch offset for each partition index. The leader
     /// fills the response in this order. `limit` is the request timeout.
     ///
-    /// If the leader throttles the client, waits for the throttle time. The result can then be empty.
+    /// If the leader returns no partitions because it throttles the client, waits for the throttle time.
     pub async fn fetch_batches(
         &self,
         leader: i32,
@@ -144,7 +144,9 @@ impl Client {
         let response = fetch.send(&peer, limit).await;
         let response = response.map_err(|error| self.node_failed(error))?;
         check(response.error_code, None)?;
-        if let Ok(throttle_ms @ 1..) = u64::try_from(response.throttle_time_ms) {
+        if let Ok(throttle_ms @ 1..) = u64::try_from(response.throttle_time_ms)
+            && response.responses.is_empty()
+        {
             sleep(Duration::from_millis(throttle_ms)).await;
         }
         let offsets: BTreeMap<i32, i64> = offsets.iter().copied().collect();
