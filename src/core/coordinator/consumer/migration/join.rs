@@ -78,7 +78,6 @@ impl GroupShard {
             let joined = Joined::error(&member_id, ErrorCode::MemberIdRequired);
             return Ok((GroupOutcome::default(), joined));
         }
-        let (name, subscription) = subscription(&request.protocols)?;
         let mut update = MemberUpdate {
             group,
             topics: &self.topics,
@@ -91,6 +90,7 @@ impl GroupShard {
         let instance_id = request.group_instance_id.as_deref();
         let static_member = instance_id.and_then(|instance_id| group.static_member(instance_id));
         let before = classic_member(&mut update, request, static_member, member_id)?;
+        let (name, subscription) = subscription(&request.protocols)?;
         let mut subscribed = update.subscribe(&before, updated(&before, request, &subscription))?;
         let owned = subscription.owned(update.topics);
         let downgrades =
