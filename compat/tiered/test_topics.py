@@ -169,6 +169,7 @@ def read_lines(ctx, cluster, start):
                        broker=cluster[1], from_beginning=False)
 
 
+@pytest.mark.ci
 def test_share_group(ctx):
     """A share consumer receives remote records, and the dead-letter queue gets copies of those that it rejects."""
     cluster, values = three_segments(ctx, store={"share.coordinator.state.topic.replication.factor": 1, "share.coordinator.state.topic.min.isr": 1})

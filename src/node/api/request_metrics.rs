@@ -255,7 +255,7 @@ struct Histogram {
 }
 
 const EIGHTHS: usize = 8;
-/// Covers the microseconds of a day.
+/// Covers durations of up to a day, in microseconds.
 const BUCKETS: usize = 36 * EIGHTHS;
 
 impl Default for Histogram {

@@ -206,7 +206,7 @@ impl Ctx {
     /// records.
     pub fn may_fetch(&self, bytes: usize) -> bool {
         let Some(usage) = &self.usage else { return true };
-        // A batch above the quota of all windows would never fit. It is sent if the consumer is within its quota before.
+        // A batch above the quota of all windows would never fit. It is sent unless the quota is already exceeded.
         let is_oversized = bytes > self.fetched_bytes_max();
         let amount = if is_oversized { 0.0 } else { bytes as f64 };
         let now_ms = self.now_ms();

@@ -260,7 +260,7 @@ impl UserTransport {
             if wait > WAIT_MAX {
                 self.throttles().extend(&self.ctx, Measured::FetchedBytes, wait);
                 self.is_muted.store(true, Ordering::Relaxed);
-                // The client would wait after a response without partitions.
+                // After a response without partitions, the client would sleep for the whole throttle time.
                 if body.len() <= EMPTY_FETCH_BYTES_MAX {
                     return Err(not_sent(address, "the user is throttled"));
                 }

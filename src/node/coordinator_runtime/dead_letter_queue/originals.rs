@@ -24,7 +24,7 @@ static LOG_LIMIT: LazyLock<LogLimit> = LazyLock::new(LogLimit::default);
 pub(super) const DECOMPRESSED_BYTES_MAX: usize = 16 << 20;
 
 const DOWNLOAD_BYTES: usize = 1 << 20;
-/// No download wakes a read that the tier has postponed.
+/// Interval between reads. The tier can postpone a download, and then does not wake the reader.
 const DOWNLOAD_RETRY: Duration = Duration::from_millis(500);
 
 /// Returns the batches from the first record that still exists, if it is only in remote storage. The result is empty if it is
