@@ -5,19 +5,17 @@
 //! sometimes keep sending.
 
 use std::collections::BTreeMap;
-use std::time::Duration;
 
 use anyhow::{Result, bail};
 use tokio::time::{Instant, sleep};
 
-use crate::history::{Isolation, Outcome, Partition, Value};
+use crate::history::{Isolation, Outcome, Partition, TxnId, Value};
 
 use super::offsets::Offsets;
 use super::producer::{Producer, TxnProtocol};
 use super::reader::Reader;
 use super::shared::{INPUTS, OUTPUTS, Shared};
 
-const PAUSE: Duration = Duration::from_millis(10);
 const RECORDS: usize = 6;
 
 pub struct Copier {
@@ -28,11 +26,13 @@ pub struct Copier {
     offsets: Offsets,
     /// The previous incarnation, which is fenced.
     zombie: Option<Producer>,
+    /// Position in the output partition that this copier reads.
+    output_position: i64,
 }
 
 impl Copier {
     pub fn new(shared: &Shared, input: Partition) -> Self {
-        let protocol = if input.is_multiple_of(2) {
+        let protocol = if input.is_multiple_of(2) && !shared.has_old_transactions() {
             TxnProtocol::Since890
         } else {
             TxnProtocol::Before890
@@ -45,6 +45,7 @@ impl Copier {
             reader: Reader::new(shared),
             offsets: Offsets::new(shared),
             zombie: None,
+            output_position: 0,
         }
     }
 
@@ -59,7 +60,7 @@ impl Copier {
                     break;
                 };
                 position = next;
-                sleep(PAUSE).await;
+                sleep(self.shared.pause()).await;
             }
         }
         // Ends the open transaction and reads the final committed offset.
@@ -67,7 +68,7 @@ impl Copier {
             if Instant::now() >= self.shared.last_response_by() {
                 bail!("no coordinator serves the copier of {} any more", self.input);
             }
-            sleep(PAUSE).await;
+            sleep(self.shared.pause()).await;
         }
         Ok(())
     }
@@ -95,6 +96,25 @@ impl Copier {
         zombie.send(Some(txn), partition, vec![value], vec![]).await?;
         zombie.end(txn, true).await;
         Ok(())
+    }
+
+    /// Copies the latest record of an output partition, so that the open transaction depends on another one.
+    async fn copy_output(&mut self, txn: TxnId) -> Result<Outcome> {
+        let output = INPUTS + self.input;
+        let polled = self
+            .reader
+            .poll(output, Isolation::Committed, self.output_position)
+            .await?;
+        let Some((records, next)) = polled else {
+            return Ok(Outcome::Ok);
+        };
+        self.output_position = next;
+        let Some((_, source)) = records.last() else {
+            return Ok(Outcome::Ok);
+        };
+        self.producer
+            .send(Some(txn), output, vec![self.shared.number()], vec![*source])
+            .await
     }
 
     /// Copies some records in one transaction and returns the next position, or `None` if only a new incarnation can
@@ -126,6 +146,9 @@ impl Copier {
             if self.producer.send(Some(txn), to, values, sources).await? != Outcome::Ok {
                 return Ok(None);
             }
+        }
+        if self.shared.below(4) == 0 && self.copy_output(txn).await? != Outcome::Ok {
+            return Ok(None);
         }
         if self.producer.commit_offset(txn, self.input, next).await != Outcome::Ok {
             return Ok(None);

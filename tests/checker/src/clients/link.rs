@@ -145,7 +145,7 @@ impl Link {
                     leader_epoch,
                 };
             }
-            sleep(PAUSE).await;
+            sleep(self.shared.pause().clamp(PAUSE, 10 * PAUSE)).await;
         }
     }
 
@@ -235,6 +235,11 @@ impl Link {
         }
         is_lost
     }
+}
+
+/// Returns whether a later attempt of a request can succeed after this error.
+pub fn is_temporary(error: i16) -> bool {
+    RETRIABLE.contains(&error) || INDEFINITE.contains(&error)
 }
 
 fn refused(may_have_happened: bool) -> Outcome {

@@ -5,15 +5,12 @@
 //! copiers read offsets only when they start a new incarnation. A lost offset remains visible only if its partition is
 //! never committed again.
 
-use std::time::Duration;
-
 use anyhow::Result;
 use tokio::time::sleep;
 
 use super::offsets::Offsets;
 use super::shared::{INPUTS, OUTPUTS, Shared};
 
-const PAUSE: Duration = Duration::from_millis(5);
 /// Number of reads per commit. Commits are rare enough that each committed offset is read before the next commit
 /// overwrites it.
 const READS: u64 = 10;
@@ -32,7 +29,7 @@ pub async fn poll(shared: Shared) -> Result<()> {
         } else {
             offsets.stable(partition).await;
         }
-        sleep(PAUSE).await;
+        sleep(shared.pause() / 2).await;
     }
     for partition in 0..INPUTS + OUTPUTS {
         offsets.committed(partition).await;

@@ -22,7 +22,6 @@ use super::shared::Shared;
 const UNSTABLE_OFFSET_COMMIT: i16 = 88;
 /// Maximum time to wait for the markers of a transaction that has ended.
 const STABLE_WAIT: Duration = Duration::from_secs(45);
-const PAUSE: Duration = Duration::from_millis(15);
 /// Topic whose offset is committed only to confirm reads.
 pub const WITNESS: &str = "witness";
 
@@ -60,7 +59,7 @@ impl Offsets {
             {
                 return Some(offset);
             }
-            sleep(PAUSE).await;
+            sleep(self.shared.pause()).await;
         }
         None
     }

@@ -12,7 +12,7 @@ use tokio::time::{Instant, sleep};
 
 use crate::history::{Action, Isolation, Outcome, Partition, Poll, Value};
 
-use super::link::Link;
+use super::link::{Link, is_temporary};
 use super::records;
 use super::routes::To;
 use super::shared::{INPUTS, OUTPUTS, Shared};
@@ -60,7 +60,7 @@ impl Reader {
             }
             let polled = self.poll(partition, isolation, *position).await?;
             *position = polled.map_or(0, |(_, next)| next);
-            sleep(PAUSE).await;
+            sleep(self.shared.pause() * 3 / 2).await;
         }
         Ok(())
     }
@@ -193,7 +193,7 @@ impl Reader {
         let Some(response) = result.response.filter(|_| result.outcome == Outcome::Ok) else {
             if result.error == CORRUPT_MESSAGE && self.shared.expects_damage() {
                 sleep(PAUSE).await;
-            } else if result.error > 0 && result.error != OFFSET_OUT_OF_RANGE {
+            } else if result.error > 0 && result.error != OFFSET_OUT_OF_RANGE && !is_temporary(result.error) {
                 bail!(
                     "Fetch of partition {partition} from {from}: error {}",
                     result.error

@@ -27,7 +27,7 @@ const TOPIC_ALREADY_EXISTS: i16 = 36;
 
 #[derive(Args)]
 pub struct Options {
-    /// Address of a node, or of several nodes separated by commas.
+    /// Address of a node, or of several nodes separated by commas. With several, clients look up leaders and coordinators.
     #[arg(long)]
     pub bootstrap: String,
     /// Replicas per partition. With more than one, clients look up leaders and coordinators, and replicas and leaders
@@ -40,6 +40,12 @@ pub struct Options {
     /// Segments are damaged for a while during the run, so consumers retry at damaged batches. The final reads must succeed.
     #[arg(long)]
     pub temporary_damage: bool,
+    /// Use only the transaction protocol from before KIP-890, for a cluster with `transaction.version` below 2.
+    #[arg(long)]
+    pub old_transactions: bool,
+    /// Time between two requests of a worker.
+    #[arg(long, default_value_t = 10)]
+    pub pause_ms: u64,
     /// A setting of all topics of the run, as key=value.
     #[arg(long)]
     pub topic_config: Vec<String>,

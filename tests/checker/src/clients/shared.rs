@@ -24,6 +24,8 @@ struct Inner {
     bootstrap: Vec<String>,
     replicas: i16,
     temporary_damage: bool,
+    old_transactions: bool,
+    pause: Duration,
     /// Name of the run, which distinguishes its topics from those of other runs.
     name: String,
     until: Cell<Instant>,
@@ -48,6 +50,8 @@ impl Shared {
             bootstrap: options.bootstrap.split(',').map(str::to_owned).collect(),
             replicas: options.replicas,
             temporary_damage: options.temporary_damage,
+            old_transactions: options.old_transactions,
+            pause: Duration::from_millis(options.pause_ms),
             name: options.name.clone(),
             until: Cell::new(until),
             stop_file: options.stop_file.clone(),
@@ -80,7 +84,16 @@ impl Shared {
     }
 
     pub fn is_cluster(&self) -> bool {
-        self.0.replicas > 1
+        self.0.replicas > 1 || self.0.bootstrap.len() > 1
+    }
+
+    pub fn has_old_transactions(&self) -> bool {
+        self.0.old_transactions
+    }
+
+    /// Returns the time between two requests of a worker.
+    pub fn pause(&self) -> Duration {
+        self.0.pause
     }
 
     /// Returns whether no worker has seen a newer leader epoch. The final read of a partition must not use a leader

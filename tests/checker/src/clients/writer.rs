@@ -1,7 +1,5 @@
 //! Writes to the input partitions as an idempotent producer without transactions.
 
-use std::time::Duration;
-
 use anyhow::Result;
 use tokio::time::sleep;
 
@@ -9,8 +7,6 @@ use crate::history::Outcome;
 
 use super::producer::{Producer, TxnProtocol};
 use super::shared::{INPUTS, Shared};
-
-const PAUSE: Duration = Duration::from_millis(10);
 
 /// Continues with a new producer if the outcome of a batch is unknown.
 pub async fn write(shared: Shared) -> Result<()> {
@@ -25,7 +21,7 @@ pub async fn write(shared: Shared) -> Result<()> {
             if producer.send(None, partition, values, vec![]).await? != Outcome::Ok {
                 break;
             }
-            sleep(PAUSE).await;
+            sleep(shared.pause()).await;
         }
     }
     Ok(())

@@ -4,6 +4,7 @@
 //! An operation with an unknown outcome may have taken effect or not, but all clients must observe the same result.
 //! Overlapping operations may have happened in either order. Every other contradiction is a finding.
 
+mod cycles;
 mod index;
 mod offsets;
 mod reads;
@@ -53,6 +54,11 @@ pub enum Rule {
     OffsetBack,
     /// A group's offset is one that was never committed, or only by an aborted transaction.
     OffsetAborted,
+    /// Transactions of one transactional id have contradictory orders in the partitions (G0).
+    WriteCycle,
+    /// A transaction has read a record of a transaction that depends on it (G1c).
+    ReadCycle,
+
     /// In the end, the last stable offset is still below the high watermark.
     Hanging,
     /// A partition with records was not read to its end, so it cannot be checked.
@@ -79,6 +85,7 @@ pub fn judge(history: &History) -> Vec<Finding> {
     transactions::judge(&index, &mut findings);
     reads::judge(&index, &mut findings);
     offsets::judge(&index, &mut findings);
+    cycles::judge(&index, &mut findings);
     findings.0.sort();
     findings.0.dedup();
     findings.0

@@ -101,7 +101,14 @@ fn inputs_are_copied_once(index: &Index, findings: &mut Findings) {
         let Some(inputs) = index.last_read(partition, Isolation::Committed) else {
             continue;
         };
-        for (offset, value) in &inputs.by_offset {
+        // A copy can be the source of any number of further records.
+        let is_copy = |value| {
+            index
+                .send_of
+                .get(value)
+                .is_some_and(|at| !index.sends[*at].1.sources.is_empty())
+        };
+        for (offset, value) in inputs.by_offset.iter().filter(|(_, value)| !is_copy(*value)) {
             let found = copies.get(value).copied().unwrap_or(0);
             if found != u32::from(*offset < end) {
                 findings.add(

@@ -58,6 +58,8 @@ fn each_rule_has_a_case_that_breaks_it() {
         Rule::Moved,
         Rule::Reordered,
         Rule::Aborted,
+        Rule::WriteCycle,
+        Rule::ReadCycle,
         Rule::Torn,
         Rule::Unstable,
         Rule::StablePastOpen,

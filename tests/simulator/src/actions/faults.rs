@@ -1,0 +1,291 @@
+//! Faults of processes, networks and disks that destroy no acknowledged data.
+
+use std::net::Ipv4Addr;
+use std::time::Duration;
+
+use anyhow::{Context as _, Result, ensure};
+use futures::future::join_all;
+use tokio::time::sleep;
+use tracing::info;
+
+use crate::cluster::{CLIENT_ADDRESS, Cluster, any, one_in, some, wait_up_to};
+use crate::kernel::{self, Crash, Effect, Faults, Rule, VolumeId, Wait};
+use crate::node::{BROKER_PORT, CLIENT_PORT, CONTROLLER_PORT, Node, path};
+use crate::report::now;
+
+/// Longer than the timeouts of sessions, replicas and requests.
+pub const DURATION_MAX_S: u64 = 70;
+/// Less than half of the timeout of the history checker's transactions, which must not expire.
+const CLOCK_JUMP_MAX_MS: i64 = 200_000;
+
+/// Returns a way to end a node that loses no acknowledged data.
+pub fn harmless_crash(cluster: &Cluster, node: &Node) -> Crash {
+    let syncs_everything = cluster.plan.is_durable || !node.is_broker;
+    if syncs_everything && !one_in(4) {
+        Crash::PowerLoss
+    } else {
+        Crash::Kill
+    }
+}
+
+pub async fn crash(cluster: &Cluster) -> Result<()> {
+    join_all(some(cluster.nodes()).into_iter().map(async |node| {
+        let _down = node.crash(harmless_crash(cluster, node));
+        wait_up_to(DURATION_MAX_S).await;
+    }))
+    .await;
+    Ok(())
+}
+
+pub async fn crash_at_file_call(cluster: &Cluster) -> Result<()> {
+    let nodes = some(cluster.nodes()).into_iter();
+    let crashes = join_all(nodes.map(|node| crash_repeatedly(node, harmless_crash(cluster, node)))).await;
+    ensure!(crashes.contains(&true), "no crash point was reached");
+    Ok(())
+}
+
+/// Crashes a node at file calls, also during its next starts. Returns whether a process has ended.
+pub async fn crash_repeatedly(node: &Node, crash: Crash) -> bool {
+    let (end, mut crashes) = (now() + Duration::from_secs(fastrand::u64(10..DURATION_MAX_S)), 0);
+    node.set_pending_crash(Some(crash));
+    while now() < end && crashes < 4 {
+        if node.process().is_some() && node.ends_within(end - now()).await {
+            crashes += 1;
+        }
+        sleep(Duration::from_millis(100)).await;
+    }
+    node.set_pending_crash(None);
+    crashes > 0
+}
+
+pub async fn stop(cluster: &Cluster) -> Result<()> {
+    join_all(some(cluster.nodes()).into_iter().map(async |node| {
+        wait_up_to(5).await;
+        let _down = node.stop().await;
+        wait_up_to(DURATION_MAX_S).await;
+    }))
+    .await;
+    Ok(())
+}
+
+pub async fn pause(cluster: &Cluster) -> Result<()> {
+    let node = any(cluster.nodes())?;
+    let process = node.process().context("the node is down")?;
+    info!("pausing {}", node.name);
+    kernel::with(|kernel| kernel.pause(process));
+    wait_up_to(DURATION_MAX_S).await;
+    kernel::with(|kernel| kernel.resume(process));
+    Ok(())
+}
+
+/// Starts a node with another address, like a pod that is scheduled again. The old address stops responding.
+pub async fn relocate(cluster: &Cluster) -> Result<()> {
+    let node = any(cluster.nodes())?;
+    let old = node
+        .address
+        .replace(Ipv4Addr::from_bits(node.address.get().to_bits() + 256));
+    kernel::with(|kernel| kernel.power_off(old));
+    let _down = node.crash(Crash::Kill);
+    wait_up_to(20).await;
+    Ok(())
+}
+
+pub async fn clock_jump(cluster: &Cluster) -> Result<()> {
+    let node = any(cluster.nodes())?;
+    let process = node.process().context("the node is down")?;
+    let offset_ms = fastrand::i64(-CLOCK_JUMP_MAX_MS..CLOCK_JUMP_MAX_MS) >> fastrand::u8(..6);
+    info!(offset_ms, "setting the clock of {}", node.name);
+    kernel::with(|kernel| kernel.processes[process].clock_offset_ms = offset_ms);
+    wait_up_to(DURATION_MAX_S).await;
+    kernel::with(|kernel| kernel.processes[process].clock_offset_ms = 0);
+    Ok(())
+}
+
+pub async fn no_descriptors(cluster: &Cluster) -> Result<()> {
+    let node = any(cluster.nodes_where(Node::is_ready))?;
+    let process = node.process().context("the node is down")?;
+    info!("{} has no free file descriptors", node.name);
+    kernel::with(|kernel| kernel.processes[process].is_out_of_descriptors = true);
+    wait_up_to(DURATION_MAX_S).await;
+    kernel::with(|kernel| kernel.processes[process].is_out_of_descriptors = false);
+    Ok(())
+}
+
+pub fn machines(cluster: &Cluster) -> Vec<Ipv4Addr> {
+    cluster
+        .nodes()
+        .iter()
+        .map(|node| node.address.get())
+        .chain([CLIENT_ADDRESS])
+        .collect()
+}
+
+/// Applies an effect between two groups of machines: in one or both directions, and to one or all listeners.
+async fn disturb_links(cluster: &Cluster, effect: Effect) -> Result<()> {
+    let from = some(machines(cluster));
+    let others = machines(cluster)
+        .into_iter()
+        .filter(|machine| !from.contains(machine));
+    let to = if one_in(3) { some(others) } else { others.collect() };
+    ensure!(!to.is_empty(), "all machines are on one side");
+    let port = one_in(3).then_some(any([CLIENT_PORT, CONTROLLER_PORT, BROKER_PORT])?);
+    let reverse = Rule {
+        from: to.clone(),
+        to: from.clone(),
+        port,
+        effect,
+    };
+    let rules = [
+        Rule {
+            from,
+            to,
+            port,
+            effect,
+        },
+        reverse,
+    ];
+    with_rules(
+        if one_in(3) { some(rules) } else { rules.to_vec() },
+        wait_up_to(DURATION_MAX_S),
+    )
+    .await;
+    Ok(())
+}
+
+pub async fn with_rules(rules: Vec<Rule>, meanwhile: impl Future<Output = ()>) {
+    info!("{rules:?}");
+    kernel::with(|kernel| kernel.network.rules.extend(rules.clone()));
+    meanwhile.await;
+    kernel::with(|kernel| kernel.network.rules.retain(|rule| !rules.contains(rule)));
+}
+
+pub async fn partition(cluster: &Cluster) -> Result<()> {
+    disturb_links(
+        cluster,
+        Effect::Drop {
+            percent: any([5, 30, 100, 100, 100])?,
+        },
+    )
+    .await
+}
+
+pub async fn slow_network(cluster: &Cluster) -> Result<()> {
+    disturb_links(
+        cluster,
+        Effect::Delay(Duration::from_millis(any([100, 1000, 10_000])?)),
+    )
+    .await
+}
+
+pub async fn reject_connections(cluster: &Cluster) -> Result<()> {
+    disturb_links(cluster, Effect::Reject).await
+}
+
+pub async fn reset_connections(_: &Cluster) -> Result<()> {
+    for _ in 0..fastrand::u8(1..30) {
+        for connection in some(kernel::with(|kernel| kernel.network.open_connections())) {
+            kernel::with(|kernel| kernel.reset(connection));
+        }
+        wait_up_to(3).await;
+    }
+    Ok(())
+}
+
+/// Gives a volume these faults for a while. A later fault of the same volume replaces them.
+async fn disturb_volume(volume: VolumeId, faults: Faults) -> Result<()> {
+    info!("{}: {faults:?}", path(volume));
+    kernel::with(|kernel| kernel.volumes[volume].faults = faults);
+    wait_up_to(DURATION_MAX_S).await;
+    kernel::with(|kernel| {
+        kernel.volumes[volume].faults = Faults::default();
+        kernel.wake(Wait::Volume(volume), usize::MAX);
+    });
+    Ok(())
+}
+
+fn any_volume(cluster: &Cluster) -> Result<VolumeId> {
+    any(&any(cluster.nodes())?.volumes).copied()
+}
+
+pub async fn full_disk(cluster: &Cluster) -> Result<()> {
+    let volume = any_volume(cluster)?;
+    let limit_bytes = Some(kernel::with(|kernel| kernel.volumes[volume].used_bytes) + any([0, 0, 20_000])?);
+    disturb_volume(
+        volume,
+        Faults {
+            limit_bytes,
+            ..Faults::default()
+        },
+    )
+    .await
+}
+
+/// A failed log directory stays offline, so the operator restarts the node afterwards.
+pub async fn failing_disk(cluster: &Cluster) -> Result<()> {
+    let node = any(cluster.nodes())?;
+    let (volume, error_percent) = (*any(&node.volumes)?, any([1, 10, 100])?);
+    node.failing_disks.update(|count| count + 1);
+    disturb_volume(
+        volume,
+        Faults {
+            error_percent,
+            ..Faults::default()
+        },
+    )
+    .await?;
+    let _down = node.stop().await;
+    sleep(Duration::from_secs(1)).await;
+    node.failing_disks.update(|count| count - 1);
+    Ok(())
+}
+
+pub async fn hanging_disk(cluster: &Cluster) -> Result<()> {
+    disturb_volume(
+        any_volume(cluster)?,
+        Faults {
+            hangs: true,
+            ..Faults::default()
+        },
+    )
+    .await
+}
+
+pub async fn slow_disk(cluster: &Cluster) -> Result<()> {
+    let delay_max = Duration::from_millis(any([20, 200, 2000])?);
+    disturb_volume(
+        any_volume(cluster)?,
+        Faults {
+            delay_max,
+            ..Faults::default()
+        },
+    )
+    .await
+}
+
+pub async fn cold_cache(_: &Cluster) -> Result<()> {
+    for _ in 0..fastrand::u8(1..30) {
+        kernel::with(|kernel| kernel.volumes.iter_mut().for_each(|volume| volume.drop_caches()));
+        wait_up_to(3).await;
+    }
+    Ok(())
+}
+
+pub async fn store_outage(cluster: &Cluster) -> Result<()> {
+    ensure!(cluster.plan.is_tiered, "there is no store");
+    kernel::with(|kernel| kernel.volumes[cluster.store].drop_caches());
+    let faults = any([
+        Faults {
+            hangs: true,
+            ..Faults::default()
+        },
+        Faults {
+            error_percent: any([10, 100])?,
+            ..Faults::default()
+        },
+        Faults {
+            delay_max: Duration::from_secs(3),
+            ..Faults::default()
+        },
+    ]);
+    disturb_volume(cluster.store, faults?).await
+}

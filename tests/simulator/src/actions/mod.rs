@@ -1,0 +1,81 @@
+//! The things that happen to a cluster. Each is an async function that chooses its targets, and undoes its faults before it
+//! returns.
+//!
+//! An error of an action means that it does not apply or was refused, which is normal during faults. An action reports a finding
+//! with [`fail`](crate::report::fail).
+
+mod faults;
+mod losses;
+mod operations;
+mod procedures;
+
+use std::ops::RangeInclusive;
+
+use anyhow::Result;
+use futures::future::LocalBoxFuture;
+use tracing::info;
+
+use crate::cluster::Cluster;
+use crate::report;
+
+pub struct Action {
+    pub name: &'static str,
+    function: fn(&'static Cluster) -> LocalBoxFuture<'static, Result<()>>,
+}
+
+macro_rules! actions {
+    ($module:ident: $($name:ident),* $(,)?) => {
+        &[$(Action { name: stringify!($name), function: |cluster| Box::pin($module::$name(cluster)) }),*]
+    };
+}
+
+/// Faults that must not lose acknowledged data, in any number and combination.
+pub const FAULTS: &[Action] = actions![faults:
+    crash, crash_at_file_call, stop, pause, relocate, clock_jump, no_descriptors,
+    partition, slow_network, reset_connections, reject_connections,
+    full_disk, failing_disk, hanging_disk, slow_disk, cold_cache, store_outage,
+];
+
+/// Faults and mistakes that destroy data of one node. They start in a healthy cluster, one at a time.
+pub const LOSSES: &[Action] = actions![losses:
+    power_loss, damaged_files, missing_files, missing_partitions, returned_files, empty_volume, old_volume, empty_controllers,
+];
+
+/// Requests of an operator, which run at any time.
+pub const OPERATIONS: &[Action] = actions![operations:
+    create_topic, grow_topic, delete_topic, trim, reassign, elect, move_between_disks, change_topic_settings, change_min_isr,
+    overwrite_settings, change_features, balance, scrub,
+];
+
+/// Longer work with its own checks. It starts in a healthy cluster, one at a time, and injects its own faults.
+pub const PROCEDURES: &[Action] = actions![procedures:
+    outage, proxy_restart, maintain, roll, replace_controllers, add_broker, decommission,
+];
+
+/// Returns random actions. A seed disables some actions and prefers others, so that rare combinations are common in some runs.
+pub fn choose(
+    cluster: &Cluster,
+    actions: &'static [Action],
+    count: RangeInclusive<usize>,
+) -> Vec<&'static Action> {
+    let weighted = actions
+        .iter()
+        .flat_map(|action| vec![action; cluster.plan.seed.choose(action.name, &[0, 0, 1, 1, 6])]);
+    let weighted: Vec<_> = weighted.collect();
+    (0..fastrand::usize(count))
+        .filter_map(|_| fastrand::choice(&weighted).copied())
+        .collect()
+}
+
+impl Action {
+    pub async fn run(&self, cluster: &'static Cluster) {
+        info!("{} started", self.name);
+        match (self.function)(cluster).await {
+            Ok(()) => {
+                info!("{} ended", self.name);
+                report::count(self.name, 1);
+            }
+            Err(why) => info!("{} abandoned: {why:#}", self.name),
+        }
+    }
+}

@@ -1,0 +1,56 @@
+//! Counts the heap memory of each simulated process.
+
+use std::alloc::{GlobalAlloc, Layout, System};
+use std::cell::Cell;
+use std::sync::atomic::{AtomicUsize, Ordering::Relaxed};
+
+use crate::kernel::{self, ProcessId, SCENARIO};
+
+const PROCESSES_MAX: usize = 1 << 16;
+
+static ALLOCATED_BYTES: [AtomicUsize; PROCESSES_MAX] = [const { AtomicUsize::new(0) }; PROCESSES_MAX];
+
+thread_local! {
+    pub(super) static PROCESS: Cell<ProcessId> = const { Cell::new(SCENARIO) };
+}
+
+pub fn allocated_bytes(process: ProcessId) -> usize {
+    ALLOCATED_BYTES[process].load(Relaxed)
+}
+
+/// Stores the owner of each allocation in two bytes after its end.
+struct Counting;
+
+#[global_allocator]
+static ALLOCATOR: Counting = Counting;
+
+fn with_owner(layout: Layout) -> Layout {
+    Layout::from_size_align(layout.size() + size_of::<u16>(), layout.align()).unwrap_or(layout)
+}
+
+// SAFETY: the system allocator provides the memory, with room for the owner. It fails if the size leaves no such room.
+unsafe impl GlobalAlloc for Counting {
+    unsafe fn alloc(&self, layout: Layout) -> *mut u8 {
+        let owner = if kernel::is_simulated() {
+            PROCESS.get()
+        } else {
+            SCENARIO
+        } as u16;
+        unsafe {
+            let start = System.alloc(with_owner(layout));
+            if !start.is_null() {
+                start.add(layout.size()).cast::<u16>().write_unaligned(owner);
+                ALLOCATED_BYTES[usize::from(owner)].fetch_add(layout.size(), Relaxed);
+            }
+            start
+        }
+    }
+
+    unsafe fn dealloc(&self, start: *mut u8, layout: Layout) {
+        unsafe {
+            let owner = start.add(layout.size()).cast::<u16>().read_unaligned();
+            ALLOCATED_BYTES[usize::from(owner)].fetch_sub(layout.size(), Relaxed);
+            System.dealloc(start, with_owner(layout));
+        }
+    }
+}

@@ -1,0 +1,254 @@
+//! Runs many seeds, each in its own process, and reports what they have found and what they have never reached.
+
+use std::collections::BTreeMap;
+use std::os::unix::process::CommandExt as _;
+use std::path::{Path, PathBuf};
+use std::process::{Command, ExitCode};
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering::Relaxed};
+use std::sync::{Arc, mpsc};
+use std::time::{Duration, Instant};
+use std::{fs, thread};
+
+use anyhow::{Context as _, Result};
+use nix::sys::resource::{UsageWho, getrusage};
+use nix::sys::time::TimeValLike as _;
+use signal_hook::consts::{SIGINT, SIGTERM};
+
+use crate::actions::{FAULTS, LOSSES, OPERATIONS, PROCEDURES};
+use crate::report::Report;
+
+const PROGRESS_INTERVAL: Duration = Duration::from_secs(60);
+/// Number of seeds from which a campaign fails if an action has never completed.
+const SEEDS_FOR_ALL_ACTIONS: u64 = 500;
+const REPOSITORY: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../..");
+/// The code whose log statements serve as counters of rare paths.
+const SIMULATED_CODE: [&str; 12] = [
+    "src/apps/broker",
+    "src/client/operations/balancer",
+    "src/core/coordinator",
+    "src/core/metadata",
+    "src/core/storage",
+    "src/node/api",
+    "src/node/coordinator_runtime",
+    "src/node/kraft",
+    "src/node/net",
+    "src/node/replica",
+    "src/node/tier",
+    "src/protocol/peers",
+];
+
+#[derive(clap::Args)]
+pub struct Campaign {
+    /// The first seed. By default, it is random.
+    #[arg(long, value_name = "SEED")]
+    from: Option<u64>,
+    /// Stop after this number of seeds.
+    #[arg(long, value_name = "COUNT")]
+    seeds: Option<u64>,
+    /// Start no further seed after this time.
+    #[arg(long)]
+    minutes: Option<u64>,
+    /// Stop after the first finding.
+    #[arg(long)]
+    fail_fast: bool,
+    /// Run each seed twice, and compare the traces.
+    #[arg(long)]
+    twice: bool,
+    /// Number of seeds that run at the same time. By default, one for each core.
+    #[arg(long)]
+    jobs: Option<std::num::NonZeroUsize>,
+    /// Write the log statements of the nodes that no seed has reached to this file.
+    #[arg(long, value_name = "FILE")]
+    unreached: Option<PathBuf>,
+}
+
+#[derive(Default)]
+struct Totals {
+    seeds: u64,
+    findings: u64,
+    simulated: Duration,
+    counters: BTreeMap<String, u64>,
+}
+
+impl Campaign {
+    pub fn run(&self) -> Result<ExitCode> {
+        let is_stopped = Arc::new(AtomicBool::new(false));
+        for signal in [SIGINT, SIGTERM] {
+            signal_hook::flag::register_conditional_default(signal, is_stopped.clone())?;
+            signal_hook::flag::register(signal, is_stopped.clone())?;
+        }
+        let first = self.from.unwrap_or_else(|| fastrand::u64(..1_000_000_000_000));
+        let (start, started, mut totals) = (Instant::now(), AtomicU64::new(0), Totals::default());
+        let next_seed = || {
+            let index = started.fetch_add(1, Relaxed);
+            let has_time = self
+                .minutes
+                .is_none_or(|minutes| start.elapsed().as_secs() / 60 < minutes);
+            let continues =
+                has_time && self.seeds.is_none_or(|seeds| index < seeds) && !is_stopped.load(Relaxed);
+            continues.then_some(first.wrapping_add(index))
+        };
+        let jobs = self.jobs.map_or_else(thread::available_parallelism, Ok)?;
+        println!("running seeds from {first}; `just simulate SEED` repeats one");
+        thread::scope(|scope| {
+            let (sender, reports) = mpsc::channel();
+            for (job, sender) in std::iter::repeat_n(sender, jobs.get()).enumerate() {
+                scope.spawn(move || {
+                    std::iter::from_fn(next_seed)
+                        .try_for_each(|seed| sender.send((seed, self.check(seed, job))))
+                });
+            }
+            let mut last_progress = start;
+            for (seed, report) in reports {
+                if let Some(finding) = &report.finding {
+                    println!("seed {seed}: {finding}");
+                    is_stopped.fetch_or(self.fail_fast, Relaxed);
+                }
+                totals.add(report);
+                if last_progress.elapsed() >= PROGRESS_INTERVAL {
+                    println!("{}", totals.summary());
+                    last_progress = Instant::now();
+                }
+            }
+        });
+        let has_all_actions = totals.print_actions() || totals.seeds < SEEDS_FOR_ALL_ACTIONS;
+        totals.print_statements(self.unreached.as_deref())?;
+        println!("{}", totals.summary());
+        Ok(ExitCode::from(u8::from(totals.findings > 0 || !has_all_actions)))
+    }
+
+    fn check(&self, seed: u64, job: usize) -> Report {
+        let run = || {
+            run_seed(seed, job).unwrap_or_else(|error| Report {
+                finding: Some(format!("{error:#}")),
+                ..Report::default()
+            })
+        };
+        let mut report = run();
+        if self.twice && run() != report {
+            report.finding = Some("two runs have different traces".to_owned());
+        }
+        report
+    }
+}
+
+fn run_seed(seed: u64, job: usize) -> Result<Report> {
+    // This path stays valid if the program is built again. With its own process group, the seed completes after Ctrl-C.
+    let mut command = Command::new("/proc/self/exe");
+    let output = command
+        .args([seed.to_string(), format!("--job={job}")])
+        .process_group(0)
+        .output()?;
+    serde_json::from_slice(&output.stdout).with_context(|| {
+        format!(
+            "no report ({}): {}",
+            output.status,
+            String::from_utf8_lossy(&output.stderr)
+        )
+    })
+}
+
+impl Totals {
+    fn add(&mut self, report: Report) {
+        self.seeds += 1;
+        self.findings += u64::from(report.finding.is_some());
+        self.simulated += report.simulated;
+        for (name, count) in report.counters {
+            *self.counters.entry(name).or_default() += count;
+        }
+    }
+
+    fn count(&self, name: &str) -> u64 {
+        self.counters.get(name).copied().unwrap_or(0)
+    }
+
+    fn summary(&self) -> String {
+        let cpu_s = getrusage(UsageWho::RUSAGE_CHILDREN)
+            .map_or(0, |usage| (usage.user_time() + usage.system_time()).num_seconds());
+        let faults: u64 = FAULTS
+            .iter()
+            .chain(LOSSES)
+            .map(|fault| self.count(fault.name))
+            .sum();
+        format!(
+            "{} seeds, {:.1} simulated hours with {:.1} nodes, {:.1} CPU minutes, {faults} faults, {} verified records, {} findings",
+            self.seeds,
+            self.simulated.as_secs_f64() / 3600.0,
+            self.count("nodes") as f64 / self.seeds.max(1) as f64,
+            cpu_s as f64 / 60.0,
+            self.count("verified records"),
+            self.findings
+        )
+    }
+
+    /// Returns whether each action has completed at least once.
+    fn print_actions(&self) -> bool {
+        let mut missing = Vec::new();
+        for (kind, actions) in [
+            ("faults", FAULTS),
+            ("losses", LOSSES),
+            ("operations", OPERATIONS),
+            ("procedures", PROCEDURES),
+        ] {
+            let counts: Vec<_> = actions
+                .iter()
+                .map(|action| format!("{} {}", action.name, self.count(action.name)))
+                .collect();
+            println!("{kind}: {}", counts.join(", "));
+            missing.extend(
+                actions
+                    .iter()
+                    .map(|action| action.name)
+                    .filter(|name| self.count(name) == 0),
+            );
+        }
+        if !missing.is_empty() {
+            println!("never completed: {}", missing.join(", "));
+        }
+        missing.is_empty()
+    }
+
+    fn print_statements(&self, unreached_file: Option<&Path>) -> Result<()> {
+        let mut statements = BTreeMap::new();
+        for folder in SIMULATED_CODE {
+            find_statements(folder, &mut statements)
+                .with_context(|| format!("failed to read {REPOSITORY}/{folder}"))?;
+        }
+        let unreached = statements.iter().filter(|(place, _)| self.count(place) == 0);
+        let lines: Vec<_> = unreached
+            .map(|(place, message)| format!("{place}: {message}\n"))
+            .collect();
+        println!(
+            "log statements: {} of {} not reached; --unreached lists them",
+            lines.len(),
+            statements.len()
+        );
+        Ok(unreached_file.map_or(Ok(()), |file| fs::write(file, lines.concat()))?)
+    }
+}
+
+/// Adds the log statements from level INFO up, by `file:line`, each with its first string.
+fn find_statements(path: &str, found: &mut BTreeMap<String, String>) -> Result<()> {
+    let absolute = Path::new(REPOSITORY).join(path);
+    if absolute.is_dir() {
+        for entry in absolute.read_dir()? {
+            find_statements(&format!("{path}/{}", entry?.file_name().display()), found)?;
+        }
+    } else if path.ends_with(".rs") {
+        let source = fs::read_to_string(absolute)?;
+        for (at, _) in ["info!(", "warn!(", "error!("]
+            .iter()
+            .flat_map(|name| source.match_indices(name))
+        {
+            let message = source[at..]
+                .split(['"'])
+                .nth(1)
+                .and_then(|text| text.lines().next());
+            found.insert(
+                format!("{path}:{}", source[..=at].lines().count()),
+                message.unwrap_or_default().to_owned(),
+            );
+        }
+    }
+    Ok(())
+}

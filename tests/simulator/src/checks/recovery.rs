@@ -1,0 +1,194 @@
+//! Checks that the cluster recovers, and that `ottla cluster health` agrees.
+
+use std::sync::mpsc;
+
+use anyhow::{Context as _, Result, ensure};
+use ottla_client::producer::Record;
+use ottla_client::{Client, NewTopic, Producer, ProducerSettings};
+use ottla_client_operations::balancer::read_directives;
+use ottla_client_operations::health::{Health, State};
+use ottla_client_operations::repairs;
+use tracing::info;
+
+use super::must;
+use crate::cluster::{Cluster, client_config, connect};
+use crate::load::create;
+use crate::node::Node;
+
+const PROBE_TOPIC: &str = "probe";
+
+pub async fn create_probe_topic(cluster: &Cluster) -> Result<()> {
+    must("start", async || check_nodes(cluster, None)).await;
+    create(&NewTopic {
+        name: PROBE_TOPIC.to_owned(),
+        partitions: Some(cluster.plan.brokers as i32),
+        ..NewTopic::default()
+    })
+    .await;
+    await_recovery(cluster).await
+}
+
+/// Waits until all nodes run, all replicas are in sync, all moves are complete, and writes succeed.
+pub async fn await_recovery(cluster: &Cluster) -> Result<()> {
+    must("recover", async || {
+        check_nodes(cluster, None)?;
+        let client = connect().await?;
+        check_partitions(cluster, &client, None).await?;
+        check_moves(cluster, &client).await?;
+        write_to_all_partitions().await?;
+        let health = Health::of(&State::read(&client).await?);
+        ensure!(health.healthy, "the health check reports {:?}", health.problems);
+        let quorum = client.describe_quorum().await?;
+        for node in cluster.nodes() {
+            let mut replicas = quorum
+                .voters
+                .iter()
+                .chain(&quorum.observers)
+                .filter(|replica| replica.id == node.id);
+            ensure!(
+                replicas.any(|replica| replica.log_end_offset >= quorum.high_watermark),
+                "{} lacks metadata",
+                node.name
+            );
+            node.is_voter
+                .set(quorum.voters.iter().any(|voter| voter.id == node.id));
+        }
+        Ok(())
+    })
+    .await;
+    info!("the cluster has recovered");
+    Ok(())
+}
+
+/// Waits until a scrub finds no damage. It replaces the weekly pass.
+pub async fn await_repair(cluster: &Cluster) -> Result<()> {
+    await_recovery(cluster).await?;
+    must("repair all damage", async || check_scrub().await).await;
+    Ok(())
+}
+
+pub async fn check_scrub() -> Result<()> {
+    let client = connect().await?;
+    let report = repairs::scrub(
+        &client,
+        &repairs::Selection::new(&client, &[], &[]).await?,
+        |_, _| (),
+    )
+    .await?;
+    ensure!(
+        report.findings.is_empty() && report.unchecked.is_empty(),
+        "{}",
+        serde_json::to_string(&report)?
+    );
+    Ok(())
+}
+
+/// Checks a cluster in which one node is down.
+pub async fn check_without(cluster: &Cluster, absent: &Node) -> Result<()> {
+    check_nodes(cluster, Some(absent.id))?;
+    let client = connect().await?;
+    let state = State::read(&client).await?;
+    let partitions = state.topics.iter().flat_map(|topic| &topic.partitions);
+    let hosted: Vec<_> = partitions
+        .filter(|partition| partition.replicas.contains(&absent.id))
+        .collect();
+    let is_missed = !hosted.is_empty() || absent.is_voter.get();
+    ensure!(
+        !(is_missed && Health::of(&state).healthy),
+        "the health check passes without {}",
+        absent.name
+    );
+    // The node may have been the last eligible replica.
+    if hosted.iter().all(|partition| partition.leader.is_some()) {
+        check_partitions(cluster, &client, Some(absent.id)).await?;
+        write_to_all_partitions().await?;
+    }
+    Ok(())
+}
+
+fn check_nodes(cluster: &Cluster, absent: Option<i32>) -> Result<()> {
+    for node in cluster.nodes_where(|node| Some(node.id) != absent) {
+        ensure!(
+            node.is_ready(),
+            "{} is not ready: {}",
+            node.name,
+            node.error().as_deref().unwrap_or("it is starting")
+        );
+    }
+    Ok(())
+}
+
+async fn check_partitions(cluster: &Cluster, client: &Client, absent: Option<i32>) -> Result<()> {
+    for node in cluster.nodes_where(|node| node.is_broker && Some(node.id) != absent) {
+        for topic in client.all_topics_at(node.id).await? {
+            for (name, partition) in topic.named_partitions() {
+                let is_in_sync = partition
+                    .replicas
+                    .iter()
+                    .all(|id| partition.isr.contains(id) || Some(*id) == absent);
+                ensure!(
+                    is_in_sync && partition.leader.is_some(),
+                    "{} reports {name} as {partition:?}",
+                    node.name
+                );
+            }
+        }
+    }
+    Ok(())
+}
+
+async fn check_moves(cluster: &Cluster, client: &Client) -> Result<()> {
+    let reassignments = client.reassignments().await?;
+    ensure!(
+        reassignments.is_empty(),
+        "unfinished reassignments: {reassignments:?}"
+    );
+    for (replica, dirs) in client
+        .replica_dirs(&cluster.brokers().iter().map(|node| node.id).collect())
+        .await?
+    {
+        ensure!(
+            dirs.future.is_none(),
+            "{replica:?} is still moving between log directories"
+        );
+    }
+    let directives = read_directives(client).await?;
+    ensure!(
+        directives.is_empty(),
+        "the balancer has not finished: {directives:?}"
+    );
+    Ok(())
+}
+
+/// Writes a record with `acks=all` to each partition of the probe topic.
+pub async fn write_to_all_partitions() -> Result<()> {
+    let client = connect().await?;
+    let settings = ProducerSettings::new(&client_config(&[
+        ("delivery.timeout.ms", "30000"),
+        ("enable.idempotence", "false"),
+    ])?)?;
+    let (sender, errors) = mpsc::channel();
+    let producer = Producer::open(client.clone(), settings, move |batch| {
+        let _ = batch
+            .result
+            .map_err(|error| sender.send(format!("{}-{}: {error}", batch.topic, batch.partition)));
+    })
+    .await?;
+    let writer = producer.topic(PROBE_TOPIC).await?;
+    for partition in client.topic(PROBE_TOPIC).await?.partitions {
+        writer
+            .send(
+                Record {
+                    partition: Some(partition.index),
+                    ..Record::default()
+                },
+                (),
+            )
+            .await;
+    }
+    producer.flush().await;
+    errors
+        .try_recv()
+        .map_or(Ok(()), |error| Err(anyhow::anyhow!(error)))
+        .context("failed to write")
+}

@@ -1,0 +1,154 @@
+//! Reads partitions from each replica as a consumer with `read_committed`, and compares the replicas.
+
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use anyhow::{Context as _, Result, ensure};
+use bytes::Bytes;
+use ottla_base::TopicPartition;
+use ottla_client::{Client, ConsumerSettings, Isolation, OffsetSpec, Topic, TransactionOutcome};
+use ottla_client_operations::replica_comparison::compare;
+
+use super::{must, recovery};
+use crate::cluster::{any, client_config, connect};
+use crate::load::is_compacted;
+
+const FETCH_MAX: Duration = Duration::from_secs(30);
+
+/// The committed records of a replica.
+pub struct Content {
+    pub partition: TopicPartition,
+    pub broker: i32,
+    /// The log start offset of the leader.
+    pub start: i64,
+    /// Keys and values by offset.
+    pub records: BTreeMap<i64, (Option<Bytes>, Option<Bytes>)>,
+}
+
+impl Content {
+    /// Returns the last value of each key that is not deleted.
+    pub fn latest_values(&self) -> BTreeMap<Bytes, Bytes> {
+        let latest: BTreeMap<_, _> = self.records.values().cloned().collect();
+        latest
+            .into_iter()
+            .filter_map(|(key, value)| key.zip(value))
+            .collect()
+    }
+}
+
+/// Reads all replicas of a topic up to the end offsets of the leaders. This requires that all transactions have ended.
+pub async fn read_topic(name: &str) -> Vec<Content> {
+    must("read all replicas", async || {
+        let (client, mut contents) = (connect().await?, Vec::new());
+        let topic = client.topic(name).await?;
+        for (partition, state) in topic.named_partitions() {
+            let (start, end) = (
+                offset(&client, &partition, OffsetSpec::Earliest).await?,
+                offset(&client, &partition, OffsetSpec::Latest).await?,
+            );
+            for &broker in &state.replicas {
+                let content = contents.push_mut(Content {
+                    partition: partition.clone(),
+                    broker,
+                    start,
+                    records: BTreeMap::new(),
+                });
+                read(&client, &topic, content, end)
+                    .await
+                    .with_context(|| format!("{partition} on broker {broker}"))?;
+            }
+        }
+        Ok(contents)
+    })
+    .await
+}
+
+async fn offset(client: &Client, partition: &TopicPartition, spec: OffsetSpec) -> Result<i64> {
+    let found = client
+        .lookup_offsets(&[(partition.clone(), spec)].into(), Isolation::ReadUncommitted)
+        .await;
+    any(found)?.1?.offset.context("no offset")
+}
+
+async fn read(client: &Client, topic: &Topic, content: &mut Content, end: i64) -> Result<()> {
+    let settings = ConsumerSettings::new(&client_config(&[
+        ("isolation.level", "read_committed"),
+        ("fetch.max.wait.ms", "2000"),
+    ])?)?;
+    let mut next = content.start;
+    while next < end {
+        let offsets = [(content.partition.partition, next)];
+        let fetched = client
+            .fetch_batches(
+                content.broker,
+                (&topic.name, topic.id),
+                &offsets,
+                &settings,
+                FETCH_MAX,
+            )
+            .await?;
+        let fetched = any(fetched)?.1.with_context(|| format!("offset {next}"))?;
+        ensure!(
+            fetched.next_offset > next,
+            "no progress before offset {end}: {fetched:?}"
+        );
+        for batch in fetched
+            .batches
+            .iter()
+            .filter(|batch| batch.transaction != Some(TransactionOutcome::Aborted))
+        {
+            for record in batch.records(usize::MAX >> 1)? {
+                let record = record?;
+                if (next..end).contains(&record.offset) {
+                    content.records.insert(record.offset, (record.key, record.value));
+                }
+            }
+        }
+        next = fetched.next_offset;
+    }
+    Ok(())
+}
+
+/// Checks that the replicas of all partitions agree, and that `ottla scrub --compare` finds nothing.
+pub async fn check_all() -> Result<()> {
+    let client = connect().await?;
+    for topic in client.all_topics().await? {
+        for [first, second] in read_topic(&topic.name).await.array_windows() {
+            let difference = match first.partition == second.partition {
+                true if is_compacted(&topic.name) => {
+                    difference(&first.latest_values(), &second.latest_values())
+                }
+                true => difference(&first.records, &second.records),
+                false => None,
+            };
+            if let Some(difference) = difference {
+                anyhow::bail!(
+                    "{} differs on brokers {} and {} at {difference:.300}",
+                    first.partition,
+                    first.broker,
+                    second.broker
+                );
+            }
+        }
+    }
+    let comparison = compare(&client, &client.all_topics().await?).await?;
+    ensure!(
+        comparison.differences.is_empty(),
+        "replicas differ: {}",
+        serde_json::to_string(&comparison)?
+    );
+    recovery::check_scrub()
+        .await
+        .context("the last scrub has findings")
+}
+
+fn difference<K: Ord + std::fmt::Debug, V: Eq + std::fmt::Debug>(
+    first: &BTreeMap<K, V>,
+    second: &BTreeMap<K, V>,
+) -> Option<String> {
+    let key = first
+        .keys()
+        .chain(second.keys())
+        .find(|key| first.get(key) != second.get(key))?;
+    Some(format!("{key:?}: {:?} and {:?}", first.get(key), second.get(key)))
+}

@@ -1,0 +1,196 @@
+//! The nodes of a run, and the clients that connect to them.
+
+use std::cell::{Cell, RefCell};
+use std::net::Ipv4Addr;
+use std::rc::Rc;
+use std::sync::Arc;
+use std::time::Duration;
+
+use anyhow::{Context as _, Result};
+use ottla_base::ids::random_id;
+use ottla_client::{Client, ClientSettings};
+use ottla_config::ClientConfig;
+use ottla_kraft::format::InitialVoter;
+use tokio::task::spawn_local;
+use tokio::time::sleep;
+
+use crate::kernel::VolumeId;
+use crate::load::Stream;
+use crate::node::{CLIENT_PORT, CONTROLLER_PORT, Node, mount};
+use crate::plan::Plan;
+
+pub const CLIENT_ADDRESS: Ipv4Addr = Ipv4Addr::new(10, 1, 0, 1);
+/// Brokers have the ids from 1. The clients know all their names from the start.
+pub const BROKER_ID_MAX: i32 = 9;
+const FIRST_CONTROLLER_ID: i32 = 101;
+
+/// It is never dropped, and neither are its nodes, because a process runs one simulation.
+pub struct Cluster {
+    pub plan: Plan,
+    /// The object store.
+    pub store: VolumeId,
+    /// The topics with a producer that operations may change.
+    pub streams: RefCell<Vec<Rc<Stream>>>,
+    /// Whether a node may have lost data that the cluster has not restored yet.
+    pub has_loss: Cell<bool>,
+    /// Whether other actions run during that loss.
+    pub is_disturbed: Cell<bool>,
+    /// Whether the clients start new writes.
+    pub has_load: Cell<bool>,
+    pub next_broker_id: Cell<i32>,
+    next_controller_id: Cell<i32>,
+    nodes: RefCell<Vec<&'static Node>>,
+}
+
+impl Cluster {
+    /// Formats the nodes, which start at the next await.
+    pub fn start(plan: Plan) -> Result<&'static Self> {
+        let cluster: &Self = Box::leak(Box::new(Self {
+            plan,
+            store: mount("store"),
+            streams: RefCell::default(),
+            has_loss: Cell::new(false),
+            is_disturbed: Cell::new(false),
+            has_load: Cell::new(true),
+            next_broker_id: Cell::new(1),
+            next_controller_id: Cell::new(FIRST_CONTROLLER_ID),
+            nodes: RefCell::default(),
+        }));
+        let plan = &cluster.plan;
+        let combined = if plan.has_dedicated_controllers {
+            0
+        } else {
+            plan.voters
+        };
+        for index in 0..plan.brokers {
+            cluster.add_node(true, index < combined);
+        }
+        for _ in combined..plan.voters {
+            cluster.add_node(false, true);
+        }
+        let voter = |node: &Node| InitialVoter {
+            id: node.id,
+            host: node.name.clone(),
+            port: CONTROLLER_PORT,
+            directory_id: random_id(),
+        };
+        let voters: Vec<_> = cluster
+            .nodes_where(|node| node.is_controller)
+            .into_iter()
+            .map(voter)
+            .collect();
+        for node in cluster.nodes() {
+            node.is_voter.set(node.is_controller);
+            node.format(plan, if node.is_controller { &voters } else { &[] })?;
+        }
+        Ok(cluster)
+    }
+
+    /// Adds a node. The caller formats it before the next await.
+    pub fn add_node(&'static self, is_broker: bool, is_controller: bool) -> &'static Node {
+        let next_id = if is_broker {
+            &self.next_broker_id
+        } else {
+            &self.next_controller_id
+        };
+        let id = next_id.replace(next_id.get() + 1);
+        let node: &Node = Box::leak(Box::new(Node::new(&self.plan, id, is_broker, is_controller)));
+        self.nodes.borrow_mut().push(node);
+        spawn_local(node.supervise(self));
+        node
+    }
+
+    /// Stops a node for good.
+    pub async fn retire(&self, node: &Node) {
+        self.nodes.borrow_mut().retain(|other| other.id != node.id);
+        std::mem::forget(node.stop().await);
+    }
+
+    pub fn nodes(&self) -> Vec<&'static Node> {
+        self.nodes.borrow().clone()
+    }
+
+    pub fn nodes_where(&self, condition: impl Fn(&Node) -> bool) -> Vec<&'static Node> {
+        self.nodes().into_iter().filter(|node| condition(node)).collect()
+    }
+
+    pub fn brokers(&self) -> Vec<&'static Node> {
+        self.nodes_where(|node| node.is_broker)
+    }
+
+    /// Returns whether the quorum has a majority without this node.
+    pub fn quorum_survives(&self, node: &Node) -> bool {
+        !node.is_voter.get() || self.nodes_where(|node| node.is_voter.get()).len() >= 3
+    }
+
+    /// Waits for the time between two requests of a client.
+    pub async fn pace(&self) {
+        sleep(self.plan.pause.mul_f64(2.0 * fastrand::f64())).await;
+    }
+}
+
+pub fn bootstrap_servers() -> String {
+    ottla_client::join(
+        (1..=BROKER_ID_MAX).map(|id| format!("node-{id}:{CLIENT_PORT}")),
+        ",",
+    )
+}
+
+pub fn client_config(settings: &[(&str, &str)]) -> Result<ClientConfig> {
+    let mut config = ClientConfig::load(None, &[], &|_| None)?;
+    let defaults = [
+        ("request.timeout.ms", "10000"),
+        ("default.api.timeout.ms", "20000"),
+        ("auto.offset.reset", "earliest"),
+    ];
+    defaults
+        .iter()
+        .chain(settings)
+        .for_each(|(key, value)| config.set(key, value));
+    Ok(config)
+}
+
+/// Connects a new client, as each run of a tool does.
+pub async fn connect() -> Result<Arc<Client>> {
+    let mut settings = ClientSettings::new(&bootstrap_servers(), &client_config(&[])?)?;
+    fastrand::shuffle(&mut settings.bootstrap);
+    Ok(Arc::new(Client::connect(settings).await?))
+}
+
+/// Returns the finalized level of a feature.
+pub async fn feature_level(name: &str) -> Result<i16> {
+    Ok(connect()
+        .await?
+        .features(None)
+        .await?
+        .finalized
+        .get(name)
+        .copied()
+        .unwrap_or(0))
+}
+
+/// Returns a random item, or fails if there is none.
+pub fn any<T>(items: impl IntoIterator<Item = T>) -> Result<T> {
+    fastrand::choice(Vec::from_iter(items)).context("no candidate")
+}
+
+/// Returns a random selection, which is empty only if `items` is. Half of the selections have one item.
+pub fn some<T>(items: impl IntoIterator<Item = T>) -> Vec<T> {
+    let mut items = Vec::from_iter(items);
+    fastrand::shuffle(&mut items);
+    items.truncate(if fastrand::bool() {
+        1
+    } else {
+        fastrand::usize(1..=items.len().max(1))
+    });
+    items
+}
+
+pub fn one_in(count: u32) -> bool {
+    fastrand::u32(..count) == 0
+}
+
+/// Waits for up to `max_s` seconds, and often for much less.
+pub async fn wait_up_to(max_s: u64) {
+    sleep(Duration::from_secs(max_s).mul_f64(fastrand::f64() * fastrand::f64())).await;
+}

@@ -1,0 +1,207 @@
+//! One end of a TCP connection. smoltcp implements the protocol: handshake, windows, retransmissions and resets.
+
+use std::net::SocketAddrV4;
+use std::time::Duration;
+
+use nix::errno::Errno;
+use nix::libc::{EPOLLERR, EPOLLHUP, EPOLLIN, EPOLLOUT, EPOLLRDHUP};
+use smoltcp::iface::{Config, Interface, SocketHandle, SocketSet};
+use smoltcp::phy::{ChecksumCapabilities, Device, DeviceCapabilities, Medium, RxToken, TxToken};
+use smoltcp::socket::tcp::{RecvError, Socket, SocketBuffer, State};
+use smoltcp::time::Instant;
+use smoltcp::wire::{HardwareAddress, IpCidr};
+
+use super::{Fd, Result};
+
+const MTU_BYTES: usize = 9000;
+/// Limit for a handshake, and for a closed socket whose peer does not respond. Linux has similar ones.
+const TIMEOUT: Duration = Duration::from_secs(127);
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub struct Endpoints {
+    pub local: SocketAddrV4,
+    pub remote: SocketAddrV4,
+}
+
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) enum Owner {
+    /// The handshake of an incoming connection is not complete.
+    Listener,
+    AcceptQueue,
+    Descriptor(Fd),
+    /// The process has closed the socket.
+    Orphan,
+}
+
+pub(super) struct Connection {
+    /// Each connection has its own interface, because a poll visits all sockets of an interface.
+    interface: Interface,
+    sockets: SocketSet<'static>,
+    handle: SocketHandle,
+    pub owner: Owner,
+    pub error: Option<Errno>,
+    /// Time of the earliest timer event.
+    pub timer: Option<Duration>,
+    /// Arrival time of the last packet that was sent.
+    pub last_arrival: Duration,
+}
+
+impl Connection {
+    /// Creates a socket that listens or connects, depending on its owner. An orphan only responds with resets.
+    pub fn new(endpoints: Endpoints, owner: Owner, buffer_bytes: usize, seed: u64) -> Self {
+        let mut config = Config::new(HardwareAddress::Ip);
+        config.random_seed = seed;
+        let mut interface = Interface::new(config, &mut Link::default(), Instant::ZERO);
+        interface
+            .update_ip_addrs(|addresses| addresses.extend([IpCidr::new((*endpoints.local.ip()).into(), 0)]));
+        let buffer = || SocketBuffer::new(vec![0; buffer_bytes]);
+        let mut socket = Socket::new(buffer(), buffer());
+        socket.set_nagle_enabled(false);
+        socket.set_timeout(Some(TIMEOUT.into()));
+        let is_valid = match owner {
+            Owner::Listener => socket.listen(endpoints.local).is_ok(),
+            Owner::Descriptor(_) => socket
+                .connect(interface.context(), endpoints.remote, endpoints.local)
+                .is_ok(),
+            Owner::AcceptQueue | Owner::Orphan => true,
+        };
+        let mut sockets = SocketSet::new(Vec::new());
+        Self {
+            interface,
+            handle: sockets.add(socket),
+            sockets,
+            owner,
+            error: (!is_valid).then_some(Errno::ECONNREFUSED),
+            timer: None,
+            last_arrival: Duration::ZERO,
+        }
+    }
+
+    pub fn socket(&mut self) -> &mut Socket<'static> {
+        self.sockets.get_mut(self.handle)
+    }
+
+    /// Processes a packet and the timers. Returns the packets to send, and the time of the next poll.
+    pub fn poll(&mut self, now: Duration, received: Option<Vec<u8>>) -> (Vec<Vec<u8>>, Option<Duration>) {
+        let (before, has_packet) = (self.socket().state(), received.is_some());
+        let now = Instant::from_micros(now.as_micros() as i64);
+        let mut link = Link {
+            received,
+            sent: Vec::new(),
+        };
+        self.interface.poll(now, &mut link, &mut self.sockets);
+        if self.owner == Owner::Orphan && self.socket().can_recv() {
+            self.socket().abort();
+            self.interface.poll(now, &mut link, &mut self.sockets);
+        }
+        match (before, self.socket().state()) {
+            (State::Closed | State::LastAck | State::TimeWait, _) => {}
+            (_, State::Closed) if !has_packet => self.error = Some(Errno::ETIMEDOUT),
+            (State::SynSent, State::Closed) => self.error = Some(Errno::ECONNREFUSED),
+            (_, State::Closed) => self.error = Some(Errno::ECONNRESET),
+            (_, State::Established | State::CloseWait) => self.socket().set_timeout(None),
+            _ => {}
+        }
+        let next = self.interface.poll_at(now, &self.sockets);
+        (
+            link.sent,
+            next.map(|at| Duration::from_micros(at.total_micros().unsigned_abs())),
+        )
+    }
+
+    /// Returns the epoll events that are ready.
+    pub fn events(&self) -> i32 {
+        let socket: &Socket<'_> = self.sockets.get(self.handle);
+        let closed = match socket.state() {
+            State::Closed | State::TimeWait | State::LastAck | State::Closing => {
+                EPOLLIN | EPOLLOUT | EPOLLRDHUP | EPOLLHUP
+            }
+            State::CloseWait => EPOLLIN | EPOLLRDHUP,
+            _ => 0,
+        };
+        let flag = |is_set: bool, flag: i32| if is_set { flag } else { 0 };
+        closed
+            | flag(socket.can_recv(), EPOLLIN)
+            | flag(socket.can_send(), EPOLLOUT)
+            | flag(self.error.is_some(), EPOLLERR)
+    }
+
+    pub fn send(&mut self, bytes: &[u8]) -> Result<usize> {
+        match self.socket().send_slice(bytes) {
+            Ok(0) if !bytes.is_empty() => Err(Errno::EAGAIN),
+            Ok(sent) => Ok(sent),
+            Err(_) => Err(self.error.take().unwrap_or(Errno::EPIPE)),
+        }
+    }
+
+    pub fn receive(&mut self, buffer: &mut [u8], is_peek: bool) -> Result<usize> {
+        let received = if is_peek {
+            self.socket()
+                .peek(1)
+                .map(drop)
+                .and_then(|()| self.socket().peek_slice(buffer))
+        } else {
+            self.socket().recv_slice(buffer)
+        };
+        match received {
+            Ok(0) if !buffer.is_empty() => Err(Errno::EAGAIN),
+            Ok(len) => Ok(len),
+            Err(RecvError::Finished) => Ok(0),
+            Err(RecvError::InvalidState) => self.error.take().map_or(Ok(0), Err),
+        }
+    }
+
+    /// Closes the socket. As in Linux, unread bytes cause a reset.
+    pub fn close(&mut self) {
+        self.owner = Owner::Orphan;
+        let socket = self.socket();
+        socket.set_timeout(Some(TIMEOUT.into()));
+        if socket.can_recv() {
+            socket.abort()
+        } else {
+            socket.close()
+        }
+    }
+}
+
+/// The network device for one poll.
+#[derive(Default)]
+struct Link {
+    received: Option<Vec<u8>>,
+    sent: Vec<Vec<u8>>,
+}
+
+struct Received(Vec<u8>);
+
+impl Device for Link {
+    type RxToken<'a> = Received;
+    type TxToken<'a> = &'a mut Self;
+
+    fn receive(&mut self, _: Instant) -> Option<(Received, &mut Self)> {
+        Some((Received(self.received.take()?), self))
+    }
+
+    fn transmit(&mut self, _: Instant) -> Option<&mut Self> {
+        Some(self)
+    }
+
+    fn capabilities(&self) -> DeviceCapabilities {
+        let mut capabilities = DeviceCapabilities::default();
+        capabilities.medium = Medium::Ip;
+        capabilities.max_transmission_unit = MTU_BYTES;
+        capabilities.checksum = ChecksumCapabilities::ignored();
+        capabilities
+    }
+}
+
+impl RxToken for Received {
+    fn consume<R, F: FnOnce(&[u8]) -> R>(self, read: F) -> R {
+        read(&self.0)
+    }
+}
+
+impl TxToken for &mut Link {
+    fn consume<R, F: FnOnce(&mut [u8]) -> R>(self, len: usize, write: F) -> R {
+        write(self.sent.push_mut(vec![0; len]))
+    }
+}

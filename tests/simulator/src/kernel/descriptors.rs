@@ -1,0 +1,166 @@
+//! File descriptors, and edge-triggered epoll.
+
+use std::collections::{BTreeMap, VecDeque};
+use std::net::SocketAddrV4;
+
+use nix::errno::Errno;
+use nix::libc::{EPOLLERR, EPOLLHUP, EPOLLIN};
+
+use super::connection::Endpoints;
+use super::file_calls::OpenFile;
+use super::{Kernel, ProcessId, Result, Wait};
+
+pub type Fd = i32;
+
+/// Lower numbers belong to the real kernel, so a system call that is not simulated fails with EBADF. Numbers are never reused.
+pub const FIRST_FD: Fd = 1 << 30;
+
+pub enum Object {
+    File(OpenFile),
+    /// `/dev/null`.
+    Null,
+    /// A socket that neither listens nor is connected, with its bound address.
+    Socket(Option<SocketAddrV4>),
+    /// A listening socket with its accept queue.
+    Listener(SocketAddrV4, VecDeque<Endpoints>),
+    Stream(Endpoints),
+    /// An epoll instance with the descriptors that have changed.
+    Epoll(Vec<Fd>),
+    /// An eventfd, and whether it was written to.
+    Event(bool),
+}
+
+#[derive(Clone, Copy)]
+pub struct Registration {
+    pub epoll: Fd,
+    pub interest: u32,
+    pub token: u64,
+}
+
+struct Descriptor {
+    process: ProcessId,
+    object: Object,
+    /// A duplicate has the same number as its original.
+    references: usize,
+    registration: Option<Registration>,
+}
+
+#[derive(Default)]
+pub(super) struct Descriptors {
+    open: BTreeMap<Fd, Descriptor>,
+    created: Fd,
+}
+
+impl Kernel {
+    pub(super) fn check_descriptor_limit(&self) -> Result<()> {
+        if self.caller().is_out_of_descriptors {
+            Err(Errno::EMFILE)
+        } else {
+            Ok(())
+        }
+    }
+
+    pub fn add_descriptor(&mut self, object: Object) -> Result<Fd> {
+        self.check_descriptor_limit()?;
+        let fd = FIRST_FD + self.descriptors.created;
+        let descriptor = Descriptor {
+            process: self.caller_id(),
+            object,
+            references: 1,
+            registration: None,
+        };
+        self.descriptors.created += 1;
+        self.descriptors.open.insert(fd, descriptor);
+        Ok(fd)
+    }
+
+    fn descriptor(&mut self, fd: Fd) -> Result<&mut Descriptor> {
+        self.descriptors.open.get_mut(&fd).ok_or(Errno::EBADF)
+    }
+
+    pub fn object(&mut self, fd: Fd) -> Result<&mut Object> {
+        Ok(&mut self.descriptor(fd)?.object)
+    }
+
+    /// Returns the open descriptors of a process.
+    pub fn objects(&self, process: ProcessId) -> impl Iterator<Item = (Fd, &Object)> {
+        let own = self
+            .descriptors
+            .open
+            .iter()
+            .filter(move |(_, open)| open.process == process);
+        own.map(|(fd, open)| (*fd, &open.object))
+    }
+
+    pub fn duplicate(&mut self, fd: Fd) -> Result<Fd> {
+        self.descriptor(fd)?.references += 1;
+        Ok(fd)
+    }
+
+    pub fn close(&mut self, fd: Fd) -> Result<()> {
+        let descriptor = self.descriptor(fd)?;
+        descriptor.references -= 1;
+        if descriptor.references == 0 {
+            self.release(fd);
+        }
+        Ok(())
+    }
+
+    pub(super) fn close_all(&mut self, process: ProcessId) {
+        let open: Vec<Fd> = self.objects(process).map(|(fd, _)| fd).collect();
+        self.maps.retain(|_, fd| !open.contains(fd));
+        open.into_iter().for_each(|fd| self.release(fd));
+    }
+
+    fn release(&mut self, fd: Fd) {
+        match self.descriptors.open.remove(&fd).map(|open| open.object) {
+            Some(Object::File(file)) => self.volumes[file.volume].close(file.inode),
+            Some(Object::Stream(endpoints)) => self.close_stream(endpoints),
+            Some(Object::Listener(address, queue)) => self.close_listener(address, queue),
+            _ => {}
+        }
+    }
+
+    pub fn register(&mut self, fd: Fd, registration: Option<Registration>) -> Result<()> {
+        self.descriptor(fd)?.registration = registration;
+        self.notify(fd);
+        Ok(())
+    }
+
+    /// Reports a change of a descriptor to its epoll instance.
+    pub fn notify(&mut self, fd: Fd) {
+        if let Some(ready) = self.ready(fd)
+            && let Ok(Object::Epoll(changed)) = self.object(ready.epoll)
+            && !changed.contains(&fd)
+        {
+            changed.push(fd);
+            self.wake(Wait::Epoll(ready.epoll), 1);
+        }
+    }
+
+    /// Returns the registration of a descriptor with only the events that are ready, if there are any.
+    fn ready(&self, fd: Fd) -> Option<Registration> {
+        let descriptor = self.descriptors.open.get(&fd)?;
+        let registration = descriptor.registration?;
+        let events = match &descriptor.object {
+            Object::Stream(endpoints) => self.network.events(*endpoints),
+            Object::Listener(_, queue) if !queue.is_empty() => EPOLLIN,
+            Object::Event(true) => EPOLLIN,
+            _ => 0,
+        };
+        let interest = events as u32 & (registration.interest | (EPOLLERR | EPOLLHUP) as u32);
+        (interest != 0).then_some(Registration {
+            interest,
+            ..registration
+        })
+    }
+
+    /// Removes up to `limit` changes from an epoll instance.
+    pub fn take_ready(&mut self, epoll: Fd, limit: usize) -> Result<Vec<Registration>> {
+        let Object::Epoll(changed) = self.object(epoll)? else {
+            return Err(Errno::EINVAL);
+        };
+        let taken: Vec<Fd> = changed.drain(..limit.min(changed.len())).collect();
+        Ok(taken.into_iter().filter_map(|fd| self.ready(fd)).collect())
+    }
+}

@@ -1,0 +1,427 @@
+//! System calls for files, with their delays, errors and crash points.
+
+use std::hash::{DefaultHasher, Hash, Hasher};
+use std::time::Duration;
+
+use memmap2::MmapMut;
+use nix::errno::Errno;
+use nix::libc::{O_ACCMODE, O_APPEND, O_CREAT, O_DIRECTORY, O_EXCL, O_RDONLY, O_TRUNC};
+
+use super::volume::{Entry, InodeId, ROOT_INODE};
+use super::{Fd, Kernel, Object, ProcessId, Result, SCENARIO, VolumeId, Wait, block, preempt, sleep, with};
+
+/// The directory in which the volumes are mounted. No other path exists, except for `/dev/null`.
+pub const ROOT: &str = "/sim";
+
+pub struct OpenFile {
+    pub(super) volume: VolumeId,
+    pub(super) inode: InodeId,
+    /// The path with which the file was opened.
+    path: String,
+    flags: i32,
+    pub position: usize,
+}
+
+/// A path relative to an inode. An empty path stands for that inode.
+pub struct Location<'a> {
+    volume: VolumeId,
+    start: InodeId,
+    path: &'a str,
+    /// The path for log lines and signatures.
+    label: String,
+}
+
+pub struct Status {
+    pub volume: VolumeId,
+    pub inode: InodeId,
+    pub is_directory: bool,
+    pub is_cached: bool,
+    pub len: usize,
+    pub written_bytes: usize,
+    pub links: usize,
+    pub created: Duration,
+    pub modified: Duration,
+}
+
+/// The kinds of calls that need the disk.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
+pub enum FileCall {
+    Read,
+    Create,
+    Write,
+    Truncate,
+    Sync,
+    Rename,
+    Remove,
+}
+
+/// Runs `action` like a call that needs the disk: it may wait, fail, or never return because the process crashes.
+pub fn file_call<T>(
+    call: FileCall,
+    location: &Location<'_>,
+    action: impl FnOnce(&mut Kernel) -> Result<T>,
+) -> Result<T> {
+    if with(|kernel| kernel.caller_id() == SCENARIO) {
+        return with(action);
+    }
+    let volume = location.volume;
+    while with(|kernel| kernel.volumes[volume].faults.hangs) {
+        block(Wait::Volume(volume), None);
+    }
+    let (delay, is_early) = with(|kernel| {
+        let waits = matches!(call, FileCall::Sync | FileCall::Read);
+        let usual = if waits {
+            kernel.hardware.sync_max
+        } else {
+            Duration::ZERO
+        };
+        (
+            kernel.up_to(usual + kernel.volumes[volume].faults.delay_max),
+            kernel.random.bool(),
+        )
+    });
+    let wait = || if delay.is_zero() { preempt() } else { sleep(delay) };
+    if !is_early {
+        wait();
+    }
+    tracing::trace!(volume, path = location.label, "{call:?}");
+    if let Some(crash) = with(|kernel| {
+        kernel
+            .is_crash_point(call, location)
+            .then(|| kernel.caller().pending_crash)?
+    }) {
+        tracing::info!(volume, path = location.label, "{crash:?} before {call:?}");
+        with(|kernel| kernel.crash(kernel.caller_id(), crash));
+        block(Wait::Time, None);
+    }
+    let result = with(|kernel| {
+        if kernel.random.u8(..100) < kernel.volumes[volume].faults.error_percent {
+            Err(Errno::EIO)
+        } else {
+            action(kernel)
+        }
+    });
+    if is_early {
+        wait();
+    }
+    result
+}
+
+impl Kernel {
+    /// Chooses crash points with a preference for rare sequences of calls. Otherwise, nearly all would be appends.
+    ///
+    /// The signature of a call consists of its kind and the extensions of its file, and those of the thread's previous call.
+    fn is_crash_point(&mut self, call: FileCall, location: &Location<'_>) -> bool {
+        let name = location.label.rsplit('/').next().unwrap_or_default();
+        let mut hasher = DefaultHasher::new();
+        call.hash(&mut hasher);
+        let extensions = name
+            .split('.')
+            .skip(1)
+            .filter(|part| part.bytes().all(|byte| byte.is_ascii_lowercase()));
+        extensions.for_each(|extension| extension.hash(&mut hasher));
+        let previous = std::mem::replace(&mut self.thread().last_file_call, hasher.finish());
+        let count = self.file_calls.entry((previous, hasher.finish())).or_default();
+        *count += 1;
+        self.random.u32(..4 * *count) == 0
+    }
+
+    /// Locates an absolute path, or one that is relative to a descriptor.
+    pub fn locate<'a>(&mut self, fd: Fd, path: &'a str) -> Result<Location<'a>> {
+        if !path.starts_with('/') {
+            let file = self.file(fd).map_err(|_| Errno::ENOENT)?;
+            let label = if path.is_empty() {
+                file.path.clone()
+            } else {
+                format!("{}/{path}", file.path)
+            };
+            return Ok(Location {
+                volume: file.volume,
+                start: file.inode,
+                path,
+                label,
+            });
+        }
+        let path = path.strip_prefix(ROOT).ok_or(Errno::ENOENT)?.trim_matches('/');
+        let (name, path) = path.split_once('/').unwrap_or((path, ""));
+        let volume = self
+            .volumes
+            .iter()
+            .position(|volume| volume.name == name)
+            .ok_or(Errno::ENOENT)?;
+        Ok(Location {
+            volume,
+            start: ROOT_INODE,
+            path,
+            label: path.to_owned(),
+        })
+    }
+
+    pub fn file(&mut self, fd: Fd) -> Result<&mut OpenFile> {
+        match self.object(fd)? {
+            Object::File(file) => Ok(file),
+            _ => Err(Errno::EINVAL),
+        }
+    }
+
+    fn find(&self, location: &Location<'_>) -> Result<InodeId> {
+        self.volumes[location.volume].find(location.start, location.path)
+    }
+
+    fn entry(&self, location: &Location<'_>) -> Result<Entry> {
+        let (parent, name) = location.path.rsplit_once('/').unwrap_or(("", location.path));
+        let parent = self.volumes[location.volume].find(location.start, parent)?;
+        if name.is_empty() {
+            Err(Errno::EBUSY)
+        } else {
+            Ok((parent, name.to_owned()))
+        }
+    }
+
+    /// Returns the entry for a name that does not exist yet.
+    fn new_entry(&self, location: &Location<'_>) -> Result<Entry> {
+        match self.find(location) {
+            Ok(_) => Err(Errno::EEXIST),
+            Err(Errno::ENOENT) => self.entry(location),
+            Err(errno) => Err(errno),
+        }
+    }
+
+    pub fn status(&self, location: &Location<'_>) -> Result<Status> {
+        let id = self.find(location)?;
+        let inode = self.volumes[location.volume].inode(id);
+        Ok(Status {
+            volume: location.volume,
+            inode: id,
+            is_directory: inode.is_directory,
+            is_cached: inode.file.is_cached,
+            len: inode.file.len(),
+            written_bytes: inode.file.written().len(),
+            links: inode.links,
+            created: inode.created,
+            modified: inode.modified,
+        })
+    }
+
+    pub fn create(&mut self, location: &Location<'_>, is_directory: bool) -> Result<InodeId> {
+        let (entry, now) = (self.new_entry(location)?, self.wall_clock());
+        self.volumes[location.volume].create(entry, is_directory, now)
+    }
+
+    pub fn open(&mut self, location: &Location<'_>, flags: i32) -> Result<Fd> {
+        self.check_descriptor_limit()?;
+        if flags & O_CREAT != 0 && (flags & O_EXCL != 0 || self.find(location).is_err()) {
+            self.create(location, false)?;
+        }
+        let Status {
+            volume,
+            inode,
+            is_directory,
+            ..
+        } = self.status(location)?;
+        if is_directory && flags & O_ACCMODE != O_RDONLY {
+            return Err(Errno::EISDIR);
+        }
+        if !is_directory && flags & O_DIRECTORY != 0 {
+            return Err(Errno::ENOTDIR);
+        }
+        if flags & O_TRUNC != 0 {
+            self.set_len(location, 0)?;
+        }
+        self.volumes[volume].open(inode);
+        self.add_descriptor(Object::File(OpenFile {
+            volume,
+            inode,
+            path: location.label.clone(),
+            flags,
+            position: 0,
+        }))
+    }
+
+    /// Returns the names in a directory in a random order, and whether each is a directory.
+    pub fn list(&mut self, fd: Fd) -> Result<Vec<(String, bool)>> {
+        let &mut OpenFile { volume, inode, .. } = self.file(fd)?;
+        let volume = &self.volumes[volume];
+        let entries = volume.inode(inode).entries.iter();
+        let mut names: Vec<_> = entries
+            .map(|(name, id)| (name.clone(), volume.inode(*id).is_directory))
+            .collect();
+        self.random.shuffle(&mut names);
+        Ok(names)
+    }
+
+    /// Reads at `position`, or else at the position of the descriptor.
+    pub fn read(&mut self, fd: Fd, position: Option<usize>, buffer: &mut [u8]) -> Result<usize> {
+        let &mut OpenFile {
+            volume,
+            inode,
+            position: current,
+            ..
+        } = self.file(fd)?;
+        let len = self.volumes[volume].update(inode, |inode| {
+            inode.file.is_cached = true;
+            if inode.is_directory {
+                Err(Errno::EISDIR)
+            } else {
+                Ok(inode.file.read(position.unwrap_or(current), buffer))
+            }
+        })?;
+        if position.is_none() {
+            self.file(fd)?.position += len;
+        }
+        Ok(len)
+    }
+
+    /// Writes at `position`, or else at the position of the descriptor. On a full volume, it writes the part that fits.
+    pub fn write(&mut self, fd: Fd, position: Option<usize>, bytes: &[u8]) -> Result<usize> {
+        let &mut OpenFile {
+            volume,
+            inode,
+            position: current,
+            flags,
+            ..
+        } = self.file(fd)?;
+        if flags & O_ACCMODE == O_RDONLY {
+            return Err(Errno::EBADF);
+        }
+        let (now, volume) = (self.wall_clock(), &mut self.volumes[volume]);
+        let start = if flags & O_APPEND == 0 {
+            position.unwrap_or(current)
+        } else {
+            volume.inode(inode).file.len()
+        };
+        let end_max = volume.inode(inode).allocated_bytes() + volume.free_and_total_bytes().0;
+        let len = bytes.len().min(end_max.saturating_sub(start));
+        if len == 0 {
+            return if bytes.is_empty() {
+                Ok(0)
+            } else {
+                Err(Errno::ENOSPC)
+            };
+        }
+        volume.update(inode, |inode| {
+            inode.file.write(start, &bytes[..len]);
+            inode.modified = now;
+        });
+        self.trace.write(bytes);
+        if position.is_none() {
+            self.file(fd)?.position = start + len;
+        }
+        Ok(len)
+    }
+
+    pub fn set_len(&mut self, location: &Location<'_>, len: usize) -> Result<()> {
+        let id = self.find(location)?;
+        self.volumes[location.volume].update(id, |inode| inode.file.set_len(len));
+        self.set_modified(location, self.wall_clock())
+    }
+
+    /// Extends a file to `len` bytes if there is space.
+    pub fn allocate(&mut self, location: &Location<'_>, len: usize) -> Result<()> {
+        match len.saturating_sub(self.status(location)?.len) {
+            0 => Ok(()),
+            added if added > self.volumes[location.volume].free_and_total_bytes().0 => Err(Errno::ENOSPC),
+            _ => self.set_len(location, len),
+        }
+    }
+
+    pub fn set_modified(&mut self, location: &Location<'_>, time: Duration) -> Result<()> {
+        let id = self.find(location)?;
+        self.volumes[location.volume].update(id, |inode| inode.modified = time);
+        Ok(())
+    }
+
+    pub fn sync(&mut self, location: &Location<'_>) -> Result<()> {
+        self.find(location)
+            .map(|id| self.volumes[location.volume].sync(id))
+    }
+
+    pub fn sync_volume(&mut self, location: &Location<'_>) -> Result<()> {
+        self.find(location)
+            .map(|_| self.volumes[location.volume].sync_all())
+    }
+
+    fn check_removal(&self, location: &Location<'_>, is_directory: bool) -> Result<()> {
+        let inode = self.volumes[location.volume].inode(self.find(location)?);
+        match (is_directory, inode.is_directory) {
+            (false, true) => Err(Errno::EISDIR),
+            (true, false) => Err(Errno::ENOTDIR),
+            _ if inode.entries.is_empty() => Ok(()),
+            _ => Err(Errno::ENOTEMPTY),
+        }
+    }
+
+    pub fn remove(&mut self, location: &Location<'_>, is_directory: bool) -> Result<()> {
+        self.check_removal(location, is_directory)?;
+        let (entry, now) = (self.entry(location)?, self.wall_clock());
+        self.volumes[location.volume].apply(vec![(entry, None)], now);
+        Ok(())
+    }
+
+    pub fn rename(&mut self, from: &Location<'_>, to: &Location<'_>) -> Result<()> {
+        let source = self.status(from)?;
+        match self.find(to) {
+            _ if from.volume != to.volume => return Err(Errno::EXDEV),
+            Ok(target) if target == source.inode => return Ok(()),
+            Ok(_) => self.check_removal(to, source.is_directory)?,
+            Err(_) => {}
+        }
+        let (change, now) = (
+            vec![(self.entry(to)?, Some(source.inode)), (self.entry(from)?, None)],
+            self.wall_clock(),
+        );
+        self.volumes[to.volume].apply(change, now);
+        Ok(())
+    }
+
+    pub fn link(&mut self, from: &Location<'_>, to: &Location<'_>) -> Result<()> {
+        if from.volume != to.volume {
+            return Err(Errno::EXDEV);
+        }
+        let (change, now) = (
+            vec![(self.new_entry(to)?, Some(self.find(from)?))],
+            self.wall_clock(),
+        );
+        self.volumes[to.volume].apply(change, now);
+        Ok(())
+    }
+
+    /// Maps the first `len` bytes of a file for reading. The map keeps the file open.
+    pub fn map(&mut self, fd: Fd, len: usize) -> Result<*mut u8> {
+        let &mut OpenFile { volume, inode, .. } = self.file(fd)?;
+        let mut map = MmapMut::map_anon(len).map_err(|_| Errno::ENOMEM)?;
+        let address = map.as_mut_ptr();
+        self.volumes[volume].update(inode, |inode| {
+            inode
+                .file
+                .read(0, &mut map[..len.min(inode.file.written().len())]);
+            inode.file.maps.push(map);
+        });
+        self.maps.insert(address.addr(), fd);
+        self.duplicate(fd).map(|_| address)
+    }
+
+    pub fn mapped_file(&self, address: usize) -> Option<Fd> {
+        self.maps.get(&address).copied()
+    }
+
+    pub fn unmap(&mut self, address: usize) -> Result<()> {
+        let fd = self.maps.remove(&address).ok_or(Errno::EINVAL)?;
+        let &mut OpenFile { volume, inode, .. } = self.file(fd)?;
+        self.volumes[volume].update(inode, |inode| {
+            inode.file.maps.retain(|map| map.as_ptr().addr() != address)
+        });
+        self.close(fd)
+    }
+
+    /// Returns the deleted files whose space a process keeps allocated.
+    pub fn deleted_open_files(&self, process: ProcessId) -> Vec<String> {
+        let deleted = self.objects(process).filter_map(|(_, object)| match object {
+            Object::File(file) if self.volumes[file.volume].inode(file.inode).links == 0 => {
+                Some(file.path.clone())
+            }
+            _ => None,
+        });
+        deleted.collect()
+    }
+}

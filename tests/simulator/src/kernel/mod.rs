@@ -1,0 +1,149 @@
+//! Simulated operating system: one clock, one source of randomness, processes, a network and volumes.
+//!
+//! Threads are real, but only one of them runs at a time. It runs until its next system call, where the seed decides which
+//! thread continues. If all threads wait, the clock advances to the next event. This module knows nothing about Kafka.
+
+mod connection;
+mod descriptors;
+mod file;
+mod file_calls;
+mod network;
+mod scheduler;
+mod volume;
+
+use std::collections::BTreeMap;
+use std::hash::{DefaultHasher, Hasher};
+use std::net::Ipv4Addr;
+use std::time::Duration;
+
+use nix::errno::Errno;
+
+pub use self::descriptors::{FIRST_FD, Fd, Object, Registration};
+pub use self::file_calls::{FileCall, Location, ROOT, Status, file_call};
+pub use self::network::{Effect, Rule};
+pub use self::scheduler::{Wait, block, boot, detach, enter, is_simulated, preempt, sleep, spawn, with};
+pub use self::volume::{Faults, Volume, VolumeId};
+
+pub type Result<T> = std::result::Result<T, Errno>;
+pub type ProcessId = usize;
+
+/// The process of the scenario and its clients. Faults of volumes do not apply to it.
+pub const SCENARIO: ProcessId = 0;
+/// Wall-clock time at the start of a simulation: 1 January 2030.
+const EPOCH: Duration = Duration::from_secs(1_893_456_000);
+
+/// Properties of the simulated machines.
+#[derive(Clone, Copy, Debug, Default)]
+pub struct Hardware {
+    pub cores: usize,
+    /// One in this number of system calls lets other threads run.
+    pub preemption_interval: u32,
+    pub sync_max: Duration,
+    pub latency_max: Duration,
+    pub socket_buffer_bytes: usize,
+    /// Whether each sync makes all earlier changes of directories durable, as in ext4.
+    pub has_ordered_journal: bool,
+}
+
+/// The way in which a process ends.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Crash {
+    /// The kernel closes the connections, and the page cache survives.
+    Kill,
+    /// The machine stops responding, and its volumes lose unsynced changes.
+    PowerLoss,
+}
+
+pub struct Process {
+    pub name: String,
+    pub address: Ipv4Addr,
+    pub volumes: Vec<VolumeId>,
+    pub clock_offset_ms: i64,
+    /// Ends the process at one of its next file calls.
+    pub pending_crash: Option<Crash>,
+    pub is_out_of_descriptors: bool,
+    pub has_ended: bool,
+    /// Number of times that one of its threads was scheduled.
+    pub steps: u64,
+    /// The threads that could run, while the process is paused.
+    suspended: Option<Vec<scheduler::ThreadId>>,
+}
+
+impl Process {
+    pub fn new(name: &str, address: Ipv4Addr, volumes: Vec<VolumeId>) -> Self {
+        Self {
+            name: name.to_owned(),
+            address,
+            volumes,
+            clock_offset_ms: 0,
+            pending_crash: None,
+            is_out_of_descriptors: false,
+            has_ended: false,
+            steps: 0,
+            suspended: None,
+        }
+    }
+}
+
+/// The state of all machines. It must not contain a `HashMap`, whose order the seed does not determine.
+#[derive(Default)]
+pub struct Kernel {
+    pub hardware: Hardware,
+    /// Time since the start of the simulation.
+    pub now: Duration,
+    /// A function that ends the simulation at a time.
+    pub alarm: Option<(Duration, fn() -> !)>,
+    pub random: fastrand::Rng,
+    pub processes: Vec<Process>,
+    pub volumes: Vec<Volume>,
+    pub network: network::Network,
+    scheduler: scheduler::Scheduler,
+    descriptors: descriptors::Descriptors,
+    /// The mapped files by the address of the map.
+    maps: BTreeMap<usize, Fd>,
+    /// Number of file calls by signature: see `file_calls`.
+    file_calls: BTreeMap<(u64, u64), u32>,
+    trace: DefaultHasher,
+}
+
+impl Kernel {
+    /// Returns the process of the calling thread.
+    pub fn caller(&self) -> &Process {
+        &self.processes[self.caller_id()]
+    }
+
+    /// Returns the time since 1970 on the clock of the calling process.
+    pub fn wall_clock(&self) -> Duration {
+        let offset_ms = self.caller().clock_offset_ms;
+        let offset = Duration::from_millis(offset_ms.unsigned_abs());
+        if offset_ms < 0 {
+            EPOCH + self.now - offset
+        } else {
+            EPOCH + self.now + offset
+        }
+    }
+
+    /// Returns a hash of all scheduling decisions, packets and writes so far.
+    pub fn trace(&self) -> u64 {
+        self.trace.finish()
+    }
+
+    /// Ends a process. Its threads never run again, so no destructor runs.
+    pub fn crash(&mut self, id: ProcessId, crash: Crash) {
+        self.processes[id].has_ended = true;
+        self.remove_threads(id);
+        if crash == Crash::PowerLoss {
+            self.power_off(self.processes[id].address);
+        }
+        self.close_all(id);
+        if crash == Crash::PowerLoss {
+            for volume in &self.processes[id].volumes {
+                self.volumes[*volume].lose_power(&mut self.random);
+            }
+        }
+    }
+
+    fn up_to(&mut self, max: Duration) -> Duration {
+        Duration::from_micros(self.random.u64(..=max.as_micros() as u64))
+    }
+}

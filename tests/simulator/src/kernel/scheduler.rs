@@ -1,0 +1,311 @@
+//! Runs one thread at a time, and advances the clock.
+
+use std::cell::Cell;
+use std::collections::BTreeMap;
+use std::hash::Hash;
+use std::sync::{Arc, Condvar, LazyLock, Mutex, MutexGuard, PoisonError};
+use std::time::Duration;
+
+use super::connection::Endpoints;
+use super::{Crash, Fd, Hardware, Kernel, Process, ProcessId, SCENARIO, VolumeId};
+
+pub type ThreadId = usize;
+
+/// Simulated CPU time between two scheduling decisions. It also lets time pass for a thread that never waits.
+const STEP: Duration = Duration::from_micros(5);
+/// Maximum time for which a preempted thread does not run.
+const STALL_MAX: Duration = Duration::from_millis(20);
+
+static KERNEL: LazyLock<Mutex<Kernel>> = LazyLock::new(Mutex::default);
+
+thread_local! {
+    /// `None` outside the simulation and inside the kernel. System calls then go to the real C library.
+    static CURRENT: Cell<Option<ThreadId>> = const { Cell::new(None) };
+    /// Registered before all other thread-local variables, so it is dropped after them.
+    static EXIT: Exit = const { Exit };
+}
+
+/// The reason for which a thread waits.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub enum Wait {
+    Time,
+    /// A futex of the standard library, by its address.
+    Futex(usize),
+    /// A futex of parking_lot, by its address.
+    ParkingLot(usize),
+    Epoll(Fd),
+    Exit(ThreadId),
+    Volume(VolumeId),
+}
+
+pub(super) enum Event {
+    Timeout(ThreadId),
+    Packet(Endpoints, Vec<u8>),
+    TcpTimer(Endpoints),
+}
+
+/// The time of an event, and a number that orders events with the same time.
+pub(super) type EventId = (Duration, u64);
+
+#[derive(Default)]
+pub(super) struct Thread {
+    process: ProcessId,
+    turn: Arc<Condvar>,
+    /// The `pthread_t`, until the thread ends.
+    handle: Option<u64>,
+    wait: Option<(Wait, u64)>,
+    timeout: Option<EventId>,
+    has_timed_out: bool,
+    pub last_file_call: u64,
+}
+
+#[derive(Default)]
+pub(super) struct Scheduler {
+    threads: Vec<Thread>,
+    running: ThreadId,
+    runnable: Vec<ThreadId>,
+    waiting: BTreeMap<(Wait, u64), ThreadId>,
+    events: BTreeMap<EventId, Event>,
+    sequence: u64,
+}
+
+/// Makes the calling thread the first thread of the simulation. A real process can run only one simulation.
+pub fn boot(seed: u64, hardware: Hardware, scenario: Process) {
+    with(|kernel| {
+        kernel.random.seed(seed);
+        kernel.hardware = hardware;
+        kernel.processes.push(scenario);
+        kernel.scheduler.threads.push(Thread::default());
+    });
+    CURRENT.set(Some(0));
+}
+
+/// Ends the simulation. The calling thread continues outside of it, and no other thread runs again.
+pub fn detach() {
+    CURRENT.set(None);
+}
+
+pub fn is_simulated() -> bool {
+    CURRENT.get().is_some()
+}
+
+/// Calls `action` with the kernel. No time passes, and no other thread runs.
+pub fn with<T>(action: impl FnOnce(&mut Kernel) -> T) -> T {
+    let current = CURRENT.take();
+    let result = action(&mut lock());
+    CURRENT.set(current);
+    result
+}
+
+fn lock() -> MutexGuard<'static, Kernel> {
+    KERNEL.lock().unwrap_or_else(PoisonError::into_inner)
+}
+
+/// Starts a process, and switches its machine on. The process ends when `main` returns.
+pub fn spawn(process: Process, main: impl FnOnce() + Send + 'static) -> ProcessId {
+    std::thread::spawn(|| {
+        main();
+        with(|kernel| kernel.crash(kernel.caller_id(), Crash::Kill));
+        block(Wait::Time, None);
+    });
+    with(|kernel| {
+        let (id, thread) = (kernel.processes.len(), kernel.next_thread() - 1);
+        kernel.power_on(process.address);
+        kernel.processes.push(process);
+        kernel.scheduler.threads[thread].process = id;
+        id
+    })
+}
+
+/// Waits for the first turn of a new thread, and returns its process.
+pub fn enter(thread: ThreadId) -> ProcessId {
+    EXIT.with(|_| ());
+    let process = wait_for_turn(thread).caller_id();
+    CURRENT.set(Some(thread));
+    process
+}
+
+struct Exit;
+
+impl Drop for Exit {
+    fn drop(&mut self) {
+        let Some(thread) = CURRENT.take() else { return };
+        let mut kernel = lock();
+        kernel.scheduler.threads[thread].handle = None;
+        kernel.wake(Wait::Exit(thread), usize::MAX);
+        kernel.schedule();
+        pass_turn(kernel);
+    }
+}
+
+/// Lets other threads run until this one is woken. Returns false after the timeout.
+pub fn block(wait: Wait, timeout: Option<Duration>) -> bool {
+    let current = CURRENT.take();
+    let mut kernel = lock();
+    if let Some((at, end)) = kernel.alarm
+        && kernel.now >= at
+    {
+        drop(kernel);
+        end();
+    }
+    let thread = kernel.scheduler.running;
+    let key = (wait, kernel.next_sequence());
+    let deadline = timeout.and_then(|timeout| kernel.now.checked_add(timeout));
+    let timeout = deadline.map(|at| kernel.add_event(at, Event::Timeout(thread)));
+    kernel.scheduler.waiting.insert(key, thread);
+    (kernel.thread().wait, kernel.thread().timeout) = (Some(key), timeout);
+    kernel.schedule();
+    if kernel.scheduler.running != thread {
+        pass_turn(kernel);
+        kernel = wait_for_turn(thread);
+    }
+    let was_woken = !kernel.thread().has_timed_out;
+    drop(kernel);
+    CURRENT.set(current);
+    was_woken
+}
+
+pub fn sleep(duration: Duration) {
+    block(Wait::Time, Some(duration));
+}
+
+/// Sometimes lets other threads run.
+pub fn preempt() {
+    let stall = with(|kernel| {
+        let is_preempted = kernel.random.u32(..kernel.hardware.preemption_interval) == 0;
+        (is_preempted && kernel.caller_id() != SCENARIO).then(|| STALL_MAX / (1 << kernel.random.u32(..16)))
+    });
+    if let Some(stall) = stall {
+        sleep(stall);
+    }
+}
+
+fn pass_turn(mut kernel: MutexGuard<'_, Kernel>) {
+    let turn = kernel.thread().turn.clone();
+    drop(kernel);
+    turn.notify_one();
+}
+
+fn wait_for_turn(thread: ThreadId) -> MutexGuard<'static, Kernel> {
+    let kernel = lock();
+    let turn = kernel.scheduler.threads[thread].turn.clone();
+    let kernel = turn.wait_while(kernel, |kernel| kernel.scheduler.running != thread);
+    kernel.unwrap_or_else(PoisonError::into_inner)
+}
+
+impl Kernel {
+    pub fn caller_id(&self) -> ProcessId {
+        self.scheduler.threads[self.scheduler.running].process
+    }
+
+    pub(super) fn thread(&mut self) -> &mut Thread {
+        &mut self.scheduler.threads[self.scheduler.running]
+    }
+
+    /// Returns the id of the thread that [`Self::add_thread`] adds next.
+    pub fn next_thread(&self) -> ThreadId {
+        self.scheduler.threads.len()
+    }
+
+    /// Adds a thread to the calling process.
+    pub fn add_thread(&mut self, handle: u64) {
+        self.scheduler.runnable.push(self.next_thread());
+        self.scheduler.threads.push(Thread {
+            process: self.caller_id(),
+            handle: Some(handle),
+            ..Thread::default()
+        });
+    }
+
+    /// Returns the thread with this `pthread_t`, unless it has ended.
+    pub fn find_thread(&self, handle: u64) -> Option<ThreadId> {
+        self.scheduler
+            .threads
+            .iter()
+            .rposition(|thread| thread.handle == Some(handle))
+    }
+
+    pub(super) fn remove_threads(&mut self, process: ProcessId) {
+        let Scheduler { threads, waiting, .. } = &mut self.scheduler;
+        waiting.retain(|_, thread| threads[*thread].process != process);
+    }
+
+    /// Stops a process, like SIGSTOP.
+    pub fn pause(&mut self, process: ProcessId) {
+        self.processes[process].suspended.get_or_insert_default();
+    }
+
+    pub fn resume(&mut self, process: ProcessId) {
+        let suspended = self.processes[process].suspended.take();
+        self.scheduler.runnable.extend(suspended.into_iter().flatten());
+    }
+
+    /// Wakes up to `limit` threads in the order in which they started to wait, and returns their number.
+    pub fn wake(&mut self, wait: Wait, limit: usize) -> usize {
+        let mut woken = 0;
+        while woken < limit
+            && let Some((_, thread)) = self.scheduler.waiting.range((wait, 0)..(wait, u64::MAX)).next()
+        {
+            self.end_wait(*thread, false);
+            woken += 1;
+        }
+        woken
+    }
+
+    fn end_wait(&mut self, id: ThreadId, has_timed_out: bool) {
+        let Scheduler {
+            threads,
+            waiting,
+            events,
+            runnable,
+            ..
+        } = &mut self.scheduler;
+        let thread = &mut threads[id];
+        thread.has_timed_out = has_timed_out;
+        thread.wait.take().and_then(|key| waiting.remove(&key));
+        thread.timeout.take().and_then(|key| events.remove(&key));
+        runnable.push(id);
+    }
+
+    fn next_sequence(&mut self) -> u64 {
+        self.scheduler.sequence += 1;
+        self.scheduler.sequence
+    }
+
+    pub(super) fn add_event(&mut self, at: Duration, event: Event) -> EventId {
+        let id = (at, self.next_sequence());
+        self.scheduler.events.insert(id, event);
+        id
+    }
+
+    /// Chooses the thread that runs next.
+    fn schedule(&mut self) {
+        self.now += STEP;
+        loop {
+            while let Some(event) = self.scheduler.events.first_entry()
+                && (event.key().0 <= self.now || self.scheduler.runnable.is_empty())
+            {
+                self.now = self.now.max(event.key().0);
+                match event.remove() {
+                    Event::Timeout(thread) => self.end_wait(thread, true),
+                    Event::Packet(receiver, packet) => self.deliver(receiver, packet),
+                    Event::TcpTimer(endpoints) => self.poll_connection(endpoints, None),
+                }
+            }
+            let runnable = &mut self.scheduler.runnable;
+            assert!(!runnable.is_empty(), "all threads wait without a timeout");
+            let thread = runnable.swap_remove(self.random.usize(..runnable.len()));
+            let process = &mut self.processes[self.scheduler.threads[thread].process];
+            match &mut process.suspended {
+                _ if process.has_ended => {}
+                Some(suspended) => suspended.push(thread),
+                None => {
+                    process.steps += 1;
+                    (self.now, thread).hash(&mut self.trace);
+                    self.scheduler.running = thread;
+                    return;
+                }
+            }
+        }
+    }
+}

@@ -1,0 +1,178 @@
+//! Groups of each protocol, whose members come, go and crash. Each group must receive all records of a topic.
+
+use std::cell::{Cell, RefCell};
+use std::collections::{BTreeMap, BTreeSet};
+use std::time::Duration;
+
+use anyhow::{Result, ensure};
+use futures::future::join_all;
+use ottla_client::configs::{ConfigResource, ResourceKind};
+use ottla_client::consumer::share::{Acknowledgement, ShareConsumer};
+use ottla_client::{ConsumedRecord, ConsumerEvent, ConsumerSettings, GroupConsumer, Subscription};
+use tokio::time::{Instant, timeout_at};
+
+use super::stream::Position;
+use super::{Stream, decode, run_sessions};
+use crate::checks::must;
+use crate::cluster::{Cluster, any, client_config, connect, one_in};
+use crate::report::fail;
+
+const TOPIC: &str = "events";
+const SHARE: &str = "share";
+const MEMBERS: usize = 2;
+
+#[derive(Default)]
+struct Group {
+    name: &'static str,
+    /// Each member chooses one. With two protocols, the group is converted back and forth.
+    protocols: &'static [&'static str],
+    received: RefCell<BTreeMap<Position, Option<u64>>>,
+    /// The records of a share group whose acceptance the broker has confirmed.
+    accepted: RefCell<BTreeSet<Position>>,
+}
+
+pub async fn run(cluster: &'static Cluster, has_consumer_groups: bool, has_share_groups: bool) -> Result<()> {
+    let protocols: &[&[&str]] = if has_consumer_groups {
+        &[&["classic"], &["consumer"], &["classic", "consumer"]]
+    } else {
+        &[&["classic"]]
+    };
+    let mut groups = vec![Group {
+        name: "group",
+        protocols: any(protocols)?,
+        ..Group::default()
+    }];
+    if has_share_groups {
+        let settings = [
+            ("share.auto.offset.reset", "earliest"),
+            ("share.delivery.count.limit", "25"),
+        ];
+        let settings = settings.map(|(key, value)| (key.to_owned(), Some(value.to_owned())));
+        connect()
+            .await?
+            .alter_configs(&ConfigResource::new(ResourceKind::Group, SHARE), &settings, false)
+            .await?;
+        groups.push(Group {
+            name: SHARE,
+            ..Group::default()
+        });
+    }
+    let (stream, is_done) = (Stream::start(cluster, TOPIC, false).await, Cell::new(false));
+    let members = groups.iter().flat_map(|group| [group; MEMBERS]).map(|group| {
+        run_sessions(
+            group.name,
+            || !is_done.get(),
+            async || {
+                let end = Instant::now() + Duration::from_secs(fastrand::u64(5..60));
+                if group.name == SHARE {
+                    group.share(end).await
+                } else {
+                    group.consume(end).await
+                }
+            },
+        )
+    });
+    let check = async {
+        let records = stream.check().await.unwrap_or_else(|finding| fail(finding));
+        must("deliver all records", async || {
+            groups.iter().try_for_each(|group| group.check(&records))
+        })
+        .await;
+        is_done.set(true);
+    };
+    tokio::join!(join_all(members), check);
+    Ok(())
+}
+
+impl Group {
+    fn receive(&self, record: &ConsumedRecord) -> Position {
+        let (position, value) = (
+            (record.partition.partition, record.record.offset),
+            decode(record.record.value.as_ref()),
+        );
+        if self
+            .received
+            .borrow_mut()
+            .insert(position, value)
+            .is_some_and(|earlier| earlier != value)
+        {
+            fail(format!(
+                "{} has received two values at {position:?} of {TOPIC}",
+                self.name
+            ));
+        }
+        position
+    }
+
+    fn check(&self, records: &BTreeMap<Position, Option<u64>>) -> Result<()> {
+        let received = self.received.borrow();
+        let missing = records
+            .iter()
+            .find(|(position, value)| received.get(position) != Some(value));
+        ensure!(
+            missing.is_none(),
+            "{} {:?} has not received {missing:?} of {TOPIC}",
+            self.name,
+            self.protocols
+        );
+        Ok(())
+    }
+
+    async fn consume(&self, end: Instant) -> Result<()> {
+        let config = client_config(&[
+            ("group.protocol", any(self.protocols)?),
+            ("session.timeout.ms", "10000"),
+            ("max.poll.interval.ms", "30000"),
+            ("fetch.max.wait.ms", "3000"),
+        ])?;
+        let subscription = Subscription::Topics {
+            names: vec![TOPIC.to_owned()],
+            create: false,
+        };
+        let mut consumer = GroupConsumer::new(
+            connect().await?,
+            ConsumerSettings::new(&config)?,
+            &config,
+            Some(self.name),
+            subscription,
+        )?;
+        while let Ok(event) = timeout_at(end, consumer.next()).await {
+            if let ConsumerEvent::Record(record) = event? {
+                self.receive(&record);
+            }
+        }
+        if one_in(4) {
+            Ok(())
+        } else {
+            Ok(consumer.close().await?)
+        }
+    }
+
+    /// A record whose acceptance was confirmed must not be accepted again.
+    async fn share(&self, end: Instant) -> Result<()> {
+        let (mut consumer, mut accepted) =
+            (ShareConsumer::new(connect().await?, self.name, TOPIC), Vec::new());
+        while Instant::now() < end {
+            let Some(shared) = consumer.poll(Duration::from_secs(3)).await? else {
+                continue;
+            };
+            if shared.delivery_count == 1 && one_in(10) {
+                consumer.acknowledge(&shared, Acknowledgement::Release);
+            } else {
+                accepted.push(self.receive(&shared.record));
+                consumer.acknowledge(&shared, Acknowledgement::Accept);
+            }
+        }
+        ensure!(!one_in(4), "the member has crashed");
+        consumer.close().await?;
+        if let Some(position) = accepted
+            .into_iter()
+            .find(|position| !self.accepted.borrow_mut().insert(*position))
+        {
+            fail(format!(
+                "the share group has accepted {position:?} of {TOPIC} twice"
+            ));
+        }
+        Ok(())
+    }
+}

@@ -1,0 +1,180 @@
+//! The clients of a run, each with the checks of what it has written or read.
+//!
+//! The history checker shares no code with the node. The other clients use `ottla-client`, and so test it as well.
+
+mod groups;
+mod stream;
+mod table;
+
+use std::time::Duration;
+
+use anyhow::{Context as _, Result, bail};
+use ottla_base::ErrorCode;
+use ottla_base::ids::{CONSUMER_OFFSETS_TOPIC, METADATA_TOPIC, TRANSACTION_STATE_TOPIC};
+use ottla_checker::clients::{self, Options};
+use ottla_checker::judge::judge;
+use ottla_client::NewTopic;
+use tokio::task::JoinSet;
+use tokio::time::sleep;
+use tracing::info;
+
+pub use self::stream::Stream;
+use crate::checks::{RECOVERY_MAX, must};
+use crate::cluster::{Cluster, bootstrap_servers, connect, feature_level, one_in};
+use crate::node::{mount, path};
+use crate::report::fail;
+
+/// The history checker stops when this file exists.
+const STOP_FILE: &str = "/sim/clients/stop";
+
+pub struct Load(JoinSet<()>);
+
+impl Load {
+    pub async fn start(cluster: &'static Cluster) -> Result<Self> {
+        let (mut load, seed, directory) = (Self(JoinSet::new()), cluster.plan.seed, path(mount("clients")));
+        let has_transactions_v2 = feature_level("transaction.version").await? >= 2;
+        if seed.enables("history checker") {
+            load.spawn(check_history(cluster, has_transactions_v2, directory));
+        }
+        if seed.enables("table") {
+            load.spawn(table::run(cluster, "table", table::Mode::Idempotent));
+        }
+        if seed.enables("transactional table") {
+            load.spawn(table::run(
+                cluster,
+                "table-txn",
+                table::Mode::Transactional {
+                    has_v2: has_transactions_v2,
+                },
+            ));
+        }
+        if seed.enables("groups") {
+            let levels = (
+                feature_level("group.version").await?,
+                feature_level("share.version").await?,
+            );
+            load.spawn(groups::run(cluster, levels.0 > 0, levels.1 > 0));
+        }
+        let stream = Stream::start(cluster, "stream", false).await;
+        cluster.streams.borrow_mut().push(stream);
+        sleep(Duration::from_secs(5)).await;
+        Ok(load)
+    }
+
+    fn spawn(&mut self, client: impl Future<Output = Result<()>> + 'static) {
+        self.0
+            .spawn_local(async { client.await.unwrap_or_else(|finding| fail(finding)) });
+    }
+
+    /// Stops the clients, and waits for their checks.
+    pub async fn finish(self, cluster: &Cluster) -> Result<()> {
+        cluster.has_load.set(false);
+        std::fs::write(STOP_FILE, "")?;
+        for stream in cluster.streams.take() {
+            stream.check().await?;
+        }
+        self.0.join_all().await;
+        Ok(())
+    }
+}
+
+async fn check_history(cluster: &Cluster, has_transactions_v2: bool, directory: String) -> Result<()> {
+    let plan = &cluster.plan;
+    let options = Options {
+        bootstrap: bootstrap_servers(),
+        replicas: plan.replication_factor as i16,
+        no_moves: true,
+        temporary_damage: true,
+        old_transactions: !has_transactions_v2,
+        pause_ms: 2 * plan.pause.as_millis() as u64,
+        topic_config: new_topic(cluster, "checker")
+            .configs
+            .iter()
+            .map(|(key, value)| format!("{key}={value}"))
+            .collect(),
+        seconds: u32::MAX.into(),
+        stop_file: Some(STOP_FILE.into()),
+        patience: RECOVERY_MAX.as_secs(),
+        seed: plan.seed.0,
+        name: "checker".to_owned(),
+    };
+    let (history, _, ended) = clients::run(&options).await;
+    let findings = judge(&history);
+    if let Some(first) = findings.first() {
+        std::fs::write(format!("{directory}/history.txt"), history.to_string())?;
+        bail!("the judge has {} findings, such as {first}", findings.len());
+    }
+    ended.context("the history checker failed")
+}
+
+/// Returns whether the name of a topic or of a partition belongs to a log whose old records are replaced.
+pub fn is_compacted(name: &str) -> bool {
+    [
+        "table",
+        CONSUMER_OFFSETS_TOPIC,
+        TRANSACTION_STATE_TOPIC,
+        METADATA_TOPIC,
+    ]
+    .iter()
+    .any(|prefix| name.starts_with(prefix))
+}
+
+/// Returns a topic with random settings, none of which deletes the latest record of a key.
+pub fn new_topic(cluster: &Cluster, name: &str) -> NewTopic {
+    let mut configs = Vec::new();
+    configs.extend(
+        fastrand::choice(["4000", "4000", "20000", "1000000"]).map(|bytes| ("internal.segment.bytes", bytes)),
+    );
+    if is_compacted(name) {
+        configs.push(("cleanup.policy", "compact"));
+    } else if cluster.plan.is_tiered && !one_in(4) {
+        configs.push(("remote.storage.enable", "true"));
+        configs.extend(fastrand::choice([
+            ("local.retention.ms", "1000"),
+            ("local.retention.bytes", "5000"),
+        ]));
+    }
+    info!("topic {name}: {configs:?}");
+    NewTopic {
+        name: name.to_owned(),
+        partitions: Some(fastrand::i32(1..=2)),
+        configs: configs
+            .into_iter()
+            .map(|(key, value)| (key.to_owned(), value.to_owned()))
+            .collect(),
+        ..NewTopic::default()
+    }
+}
+
+pub async fn create(topic: &NewTopic) {
+    must("create a topic", async || {
+        match connect().await?.create_topic(topic, false).await {
+            Err(error) if error.code() == Some(ErrorCode::TopicAlreadyExists) => Ok(()),
+            result => Ok(result?),
+        }
+    })
+    .await;
+}
+
+/// Runs one session of a client after the other, as long as `continues` holds. Sessions may fail.
+async fn run_sessions(
+    name: &str,
+    continues: impl Fn() -> bool,
+    mut session: impl AsyncFnMut() -> Result<()>,
+) {
+    while continues() {
+        if let Err(error) = Box::pin(session()).await {
+            tracing::debug!("client of {name} failed: {error:#}");
+            sleep(Duration::from_secs(1)).await;
+        }
+    }
+}
+
+/// Returns a value that starts with `number`.
+fn encode(number: u64) -> Vec<u8> {
+    format!("{number:<width$}", width = fastrand::usize(..200)).into_bytes()
+}
+
+fn decode(value: Option<&bytes::Bytes>) -> Option<u64> {
+    str::from_utf8(value?).ok()?.trim_end().parse().ok()
+}

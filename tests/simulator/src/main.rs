@@ -1,0 +1,64 @@
+//! Deterministic simulation of whole clusters. `docs/developing/simulation.md` explains its use.
+//!
+//! Unchanged nodes and clients run in one process on a simulated [`kernel`], to which [`c_library`] passes their system calls.
+//! The seed determines the [`plan`] of a [`cluster`]. The [`scenario`] runs the [`load`], the [`actions`] and the [`checks`] on
+//! it. A [`campaign`] starts one process for each seed, and adds up their [`report`]s.
+
+mod actions;
+mod c_library;
+mod campaign;
+mod checks;
+mod cluster;
+mod kernel;
+mod load;
+mod node;
+mod plan;
+mod report;
+mod scenario;
+
+use std::path::PathBuf;
+use std::process::ExitCode;
+
+use clap::Parser;
+use tracing_subscriber::filter::Targets;
+
+/// Runs simulated clusters until it is stopped, or repeats one with the logs of all nodes.
+#[derive(Parser)]
+struct Options {
+    /// The seed to repeat.
+    #[arg(conflicts_with = "Campaign")]
+    seed: Option<u64>,
+    /// Log levels, such as `info,ottla_replica=debug`. `ottla_simulator=trace` shows the file calls.
+    #[arg(long, default_value = "info", requires = "seed")]
+    log: Targets,
+    /// Copy the files of all volumes into this directory at the end.
+    #[arg(long, value_name = "DIRECTORY", requires = "seed")]
+    dump: Option<PathBuf>,
+    /// End the run at this simulated time, for example to dump the files.
+    #[arg(long, value_name = "SECONDS", requires = "seed")]
+    until: Option<f64>,
+    /// Run as this job of a campaign, and print only the report as JSON.
+    #[arg(long, hide = true, requires = "seed")]
+    job: Option<usize>,
+    #[command(flatten)]
+    campaign: campaign::Campaign,
+}
+
+fn main() -> anyhow::Result<ExitCode> {
+    let options = Options::parse();
+    let Some(seed) = options.seed else {
+        return options.campaign.run();
+    };
+    let until = options
+        .until
+        .map(std::time::Duration::try_from_secs_f64)
+        .transpose()?;
+    c_library::stay_on_core(options.job);
+    report::start(report::Output {
+        seed,
+        log: options.job.is_none().then_some(options.log),
+        dump: options.dump,
+    });
+    let result = scenario::run(seed, until);
+    report::finish(result.err().map(|finding| format!("{finding:#}")))
+}

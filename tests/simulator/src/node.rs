@@ -1,0 +1,316 @@
+//! A machine with a node, and the service manager that restarts its process.
+
+use std::cell::{Cell, RefCell};
+use std::net::Ipv4Addr;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
+use std::time::Duration;
+
+use anyhow::{Result, anyhow};
+use ottla_broker::{Broker, Environment, Listening};
+use ottla_config::{BrokerConfig, Source};
+use ottla_kraft::format::{FormatOptions, InitialVoter, format};
+use tokio::sync::Notify;
+use tokio::time::{sleep, timeout};
+use tracing::{error, info};
+
+use crate::cluster::Cluster;
+use crate::kernel::{self, Crash, Process, ProcessId, ROOT, Volume, VolumeId};
+use crate::plan::Plan;
+use crate::report::fail;
+
+pub const CLIENT_PORT: u16 = 9092;
+pub const CONTROLLER_PORT: u16 = 9093;
+pub const BROKER_PORT: u16 = 9094;
+pub const CONTROLLER_LISTENER: &str = "CONTROLLER";
+const CLUSTER_ID: &str = "c2ltdWxhdGVkLWNsdXN0ZQ";
+const POLL_INTERVAL: Duration = Duration::from_millis(250);
+/// Time after which a node that does not stop is killed.
+const GRACE_PERIOD: Duration = Duration::from_secs(60);
+
+pub struct Node {
+    pub id: i32,
+    /// The host name.
+    pub name: String,
+    pub is_broker: bool,
+    pub is_controller: bool,
+    pub is_voter: Cell<bool>,
+    pub address: Cell<Ipv4Addr>,
+    /// The first one has the metadata log.
+    pub volumes: Vec<VolumeId>,
+    pub log_dirs: Vec<VolumeId>,
+    /// Number of faults that entitle the node to exit.
+    pub failing_disks: Cell<usize>,
+    pending_crash: Cell<Option<Crash>>,
+    /// The latest process, which may have ended.
+    process: Cell<Option<ProcessId>>,
+    signals: RefCell<Arc<Signals>>,
+    holds: Cell<usize>,
+}
+
+/// The state that a process shares with the scenario. It has no locks, because the process can end at any time.
+#[derive(Default)]
+struct Signals {
+    stop: Notify,
+    is_ready: AtomicBool,
+    error: std::sync::OnceLock<String>,
+}
+
+/// Prevents restarts of a node while it exists.
+#[must_use]
+pub struct Hold<'a>(&'a Node);
+
+impl Drop for Hold<'_> {
+    fn drop(&mut self) {
+        self.0.holds.update(|holds| holds - 1);
+    }
+}
+
+/// Adds an empty volume.
+pub fn mount(name: &str) -> VolumeId {
+    kernel::with(|kernel| {
+        kernel
+            .volumes
+            .push(Volume::new(name, kernel.hardware.has_ordered_journal));
+        kernel.volumes.len() - 1
+    })
+}
+
+pub fn path(volume: VolumeId) -> String {
+    kernel::with(|kernel| format!("{ROOT}/{}", kernel.volumes[volume].name))
+}
+
+impl Node {
+    pub fn new(plan: &Plan, id: i32, is_broker: bool, is_controller: bool) -> Self {
+        let name = format!("node-{id}");
+        let metadata = (is_broker && plan.has_metadata_dir).then(|| mount(&format!("{name}m")));
+        let letters = ('a'..).take(if is_broker { plan.log_dirs } else { 1 });
+        let log_dirs: Vec<_> = letters.map(|letter| mount(&format!("{name}{letter}"))).collect();
+        Self {
+            id,
+            name,
+            is_broker,
+            is_controller,
+            is_voter: Cell::new(false),
+            address: Cell::new(Ipv4Addr::new(10, 0, 0, id as u8)),
+            volumes: metadata.into_iter().chain(log_dirs.clone()).collect(),
+            log_dirs,
+            failing_disks: Cell::default(),
+            pending_crash: Cell::default(),
+            process: Cell::default(),
+            signals: RefCell::default(),
+            holds: Cell::default(),
+        }
+    }
+
+    /// Formats the empty volumes.
+    pub fn format(&self, plan: &Plan, initial_voters: &[InitialVoter]) -> Result<()> {
+        format(&FormatOptions {
+            cluster_id: CLUSTER_ID.to_owned(),
+            node_id: self.id,
+            log_dirs: self.log_dirs.iter().map(|volume| path(*volume).into()).collect(),
+            metadata_log_dir: path(self.volumes[0]).into(),
+            controller_listener: CONTROLLER_LISTENER.to_owned(),
+            is_dynamic_quorum: plan.has_dynamic_quorum,
+            initial_voters: initial_voters.to_vec(),
+            release_version: plan.release.map(str::to_owned),
+            ignore_formatted: true,
+            ..FormatOptions::default()
+        })?;
+        Ok(())
+    }
+
+    fn config(&self, cluster: &Cluster) -> Result<BrokerConfig> {
+        let plan = &cluster.plan;
+        let (mut roles, mut listeners) = (Vec::new(), Vec::new());
+        let mut settings = plan.settings();
+        if self.is_broker {
+            let host = if plan.seed.enables("host names") {
+                self.name.clone()
+            } else {
+                self.address.get().to_string()
+            };
+            roles.push("broker");
+            listeners.push(format!(
+                "PLAINTEXT://{host}:{CLIENT_PORT},INTERNAL://{host}:{BROKER_PORT}"
+            ));
+            settings.push(("inter.broker.listener.name", "INTERNAL".to_owned()));
+            settings.extend(
+                self.id
+                    .checked_rem(plan.racks)
+                    .map(|rack| ("broker.rack", format!("rack-{rack}"))),
+            );
+        }
+        if self.is_controller {
+            roles.push("controller");
+            listeners.push(format!("{CONTROLLER_LISTENER}://{}:{CONTROLLER_PORT}", self.name));
+        }
+        let controllers = cluster
+            .nodes_where(|node| node.is_controller)
+            .into_iter()
+            .map(|node| {
+                let id = if plan.has_dynamic_quorum {
+                    String::new()
+                } else {
+                    format!("{}@", node.id)
+                };
+                format!("{id}{}:{CONTROLLER_PORT}", node.name)
+            });
+        let quorum = if plan.has_dynamic_quorum {
+            "controller.quorum.bootstrap.servers"
+        } else {
+            "controller.quorum.voters"
+        };
+        settings.extend([
+            ("node.id", self.id.to_string()),
+            ("process.roles", roles.join(",")),
+            ("listeners", listeners.join(",")),
+            ("controller.listener.names", CONTROLLER_LISTENER.to_owned()),
+            (
+                "listener.security.protocol.map",
+                "PLAINTEXT:PLAINTEXT,INTERNAL:PLAINTEXT,CONTROLLER:PLAINTEXT".to_owned(),
+            ),
+            (quorum, ottla_client::join(controllers, ",")),
+            (
+                "log.dirs",
+                ottla_client::join(self.log_dirs.iter().copied().map(path), ","),
+            ),
+            ("metadata.log.dir", path(self.volumes[0])),
+            ("auto.create.topics.enable", "false".to_owned()),
+            ("group.share.max.delivery.count.limit", "25".to_owned()),
+            ("ottla.console.listeners", String::new()),
+        ]);
+        let overrides: Vec<_> = settings
+            .into_iter()
+            .map(|(key, value)| (key.to_owned(), value))
+            .collect();
+        Ok(BrokerConfig::load(&Source {
+            file: None,
+            overrides: &overrides,
+            environment: &|_| None,
+        })?)
+    }
+
+    /// Keeps the node running, unless it is held. A node that was ready must not exit without a reason.
+    pub async fn supervise(&self, cluster: &Cluster) {
+        let mut interval = tokio::time::interval(POLL_INTERVAL);
+        loop {
+            interval.tick().await;
+            if let Some(error) = self.error() {
+                if self.signals.borrow().is_ready.swap(false, Relaxed) && self.failing_disks.get() == 0 {
+                    fail(format!("{} has exited: {error}", self.name));
+                }
+                sleep(Duration::from_secs(5)).await;
+            }
+            if self.process().is_none() && self.holds.get() == 0 {
+                self.start(self.config(cluster).unwrap_or_else(|error| fail(error)));
+            }
+        }
+    }
+
+    fn start(&self, config: BrokerConfig) {
+        let signals = Arc::new(Signals::default());
+        self.signals.replace(signals.clone());
+
+        kernel::with(|kernel| kernel.network.names.insert(self.name.clone(), self.address.get()));
+        let mut process = Process::new(&self.name, self.address.get(), self.volumes.clone());
+        process.pending_crash = self.pending_crash.get();
+        self.process.set(Some(kernel::spawn(process, move || {
+            info!("process started");
+            // As in a real node, the runtime ends with the process.
+            let runtime = Box::leak(Box::new(
+                ottla_broker::threads().unwrap_or_else(|error| fail(error)),
+            ));
+            match runtime.block_on(serve(Arc::new(config), &signals)) {
+                Ok(()) => info!("process stopped"),
+                Err(why) => {
+                    error!("process exited: {why}");
+                    signals.error.get_or_init(|| why.to_string());
+                }
+            }
+        })));
+    }
+
+    /// Returns the running process.
+    pub fn process(&self) -> Option<ProcessId> {
+        self.process
+            .get()
+            .filter(|id| !kernel::with(|kernel| kernel.processes[*id].has_ended))
+    }
+
+    pub fn is_ready(&self) -> bool {
+        self.process().is_some() && self.signals.borrow().is_ready.load(Relaxed)
+    }
+
+    /// Returns the error with which the latest process has exited.
+    pub fn error(&self) -> Option<String> {
+        self.signals.borrow().error.get().cloned()
+    }
+
+    pub fn hold(&self) -> Hold<'_> {
+        self.holds.update(|holds| holds + 1);
+        Hold(self)
+    }
+
+    pub fn crash(&self, crash: Crash) -> Hold<'_> {
+        if let Some(process) = self.process.get() {
+            info!("{crash:?} of {}", self.name);
+            kernel::with(|kernel| kernel.crash(process, crash));
+        }
+        self.hold()
+    }
+
+    /// Lets this process and the next ones crash at a file call.
+    pub fn set_pending_crash(&self, crash: Option<Crash>) {
+        self.pending_crash.set(crash);
+        self.process()
+            .inspect(|process| kernel::with(|kernel| kernel.processes[*process].pending_crash = crash));
+    }
+
+    /// Stops the node cleanly, or kills it after the grace period.
+    pub async fn stop(&self) -> Hold<'_> {
+        info!("stopping {}", self.name);
+        let hold = self.hold();
+        self.signals.borrow().stop.notify_one();
+        if self.ends_within(GRACE_PERIOD).await {
+            hold
+        } else {
+            self.crash(Crash::Kill)
+        }
+    }
+
+    pub async fn ends_within(&self, limit: Duration) -> bool {
+        let process = self.process();
+        let ended = async {
+            while process.is_some() && self.process() == process {
+                sleep(POLL_INTERVAL).await;
+            }
+        };
+        timeout(limit, ended).await.is_ok()
+    }
+}
+
+/// Runs a node with the steps of `ottla serve`, whose signals and exits would affect the whole simulation.
+async fn serve(config: Arc<BrokerConfig>, signals: &Signals) -> Result<()> {
+    let listening = Listening::bind(&config).await?;
+    let mut opening = Box::pin(Broker::open_on(listening, config, Environment::default()));
+    let mut broker = tokio::select! {
+        opened = &mut opening => opened?,
+        () = signals.stop.notified() => {
+            std::mem::forget(opening);
+            return Ok(());
+        }
+    };
+    let running = async {
+        broker.serve_clients().await?;
+        signals.is_ready.store(true, Relaxed);
+        broker.failed().await;
+        Err(anyhow!("fatal error; see the log"))
+    };
+    let result = tokio::select! {
+        result = running => result,
+        () = signals.stop.notified() => Ok(()),
+    };
+    broker.close().await;
+    result
+}

@@ -1,0 +1,191 @@
+//! The choices of a seed that hold for the whole run: machines, nodes and settings.
+
+use std::hash::{DefaultHasher, Hash, Hasher};
+use std::time::Duration;
+
+use crate::kernel::Hardware;
+
+/// Settings of all nodes, with the values from which a seed chooses. An empty value leaves the setting out.
+const SETTINGS: &[(&str, &[&str])] = &[
+    ("auto.leader.rebalance.enable", &["", "", "false"]),
+    ("broker.heartbeat.interval.ms", &["", "", "500"]),
+    ("broker.session.timeout.ms", &["", "", "5000", "18000"]),
+    ("connections.max.idle.ms", &["", "", "20000"]),
+    ("controlled.shutdown.enable", &["", "", "", "false"]),
+    ("controller.quorum.fetch.max.bytes", &["", "", "1000"]),
+    ("controller.quorum.fetch.snapshot.max.bytes", &["", "500"]),
+    ("follower.fetch.last.tiered.offset.enable", &["", "true"]),
+    ("leader.imbalance.check.interval.seconds", &["", "5"]),
+    ("log.cleaner.backoff.ms", &["", "1000", "3000"]),
+    ("log.cleaner.dedupe.buffer.size", &["", "4194304", "4194304"]),
+    ("log.cleaner.delete.retention.ms", &["", "20000"]),
+    ("log.cleaner.min.cleanable.ratio", &["", "0.01"]),
+    ("log.flush.offset.checkpoint.interval.ms", &["", "3000"]),
+    ("log.flush.start.offset.checkpoint.interval.ms", &["", "3000"]),
+    ("log.index.interval.bytes", &["", "0", "300"]),
+    ("log.index.size.max.bytes", &["", "", "1200"]),
+    ("log.initial.task.delay.ms", &["", "0", "0"]),
+    ("log.message.timestamp.type", &["", "", "LogAppendTime"]),
+    ("log.retention.check.interval.ms", &["", "2000", "2000", "10000"]),
+    ("log.roll.ms", &["", "5000", "30000"]),
+    ("log.segment.delete.delay.ms", &["", "0", "2000"]),
+    ("max.incremental.fetch.session.cache.slots", &["", "", "0", "2"]),
+    (
+        "metadata.log.max.record.bytes.between.snapshots",
+        &["", "1000", "10000"],
+    ),
+    ("metadata.log.segment.ms", &["", "3000", "10000"]),
+    ("metadata.max.idle.interval.ms", &["", "0", "5000"]),
+    ("metadata.max.retention.bytes", &["", "1", "1"]),
+    ("num.replica.fetchers", &["", "", "", "2"]),
+    ("offsets.load.buffer.size", &["", "1"]),
+    ("offsets.topic.num.partitions", &["1", "3"]),
+    ("ottla.broker.early.fencing.enable", &["", "", "false"]),
+    ("ottla.first.election.requires.all.voters", &["", "true"]),
+    ("ottla.scrub.interval.ms", &["", "", "60000"]),
+    ("remote.log.manager.task.interval.ms", &["", "2000", "2000"]),
+    ("replica.fetch.max.bytes", &["", "", "1000"]),
+    (
+        "replica.high.watermark.checkpoint.interval.ms",
+        &["", "", "1000", "600000"],
+    ),
+    ("replica.lag.time.max.ms", &["", "3000", "10000"]),
+    (
+        "rlmm.config.remote.log.metadata.topic.num.partitions",
+        &["1", "2"],
+    ),
+    (
+        "share.coordinator.snapshot.update.records.per.snapshot",
+        &["", "3"],
+    ),
+    ("share.coordinator.state.topic.num.partitions", &["1", "2"]),
+    ("share.coordinator.state.topic.prune.interval.ms", &["", "10000"]),
+    ("transaction.state.log.load.buffer.size", &["", "1"]),
+    ("transaction.state.log.num.partitions", &["1", "3"]),
+];
+const REPLICATION_FACTORS: [&str; 5] = [
+    "default.replication.factor",
+    "offsets.topic.replication.factor",
+    "rlmm.config.remote.log.metadata.topic.replication.factor",
+    "share.coordinator.state.topic.replication.factor",
+    "transaction.state.log.replication.factor",
+];
+const MIN_ISRS: [&str; 4] = [
+    "min.insync.replicas",
+    "rlmm.config.remote.log.metadata.topic.min.isr",
+    "share.coordinator.state.topic.min.isr",
+    "transaction.state.log.min.isr",
+];
+
+/// Each choice depends only on the seed and its name, so a new choice leaves the others unchanged.
+#[derive(Clone, Copy, Debug)]
+pub struct Seed(pub u64);
+
+impl Seed {
+    pub fn choose<T: Copy>(self, name: &str, values: &[T]) -> T {
+        let mut hasher = DefaultHasher::new();
+        (self.0, name).hash(&mut hasher);
+        values[hasher.finish() as usize % values.len()]
+    }
+
+    /// Returns true for half of the seeds.
+    pub fn enables(self, name: &str) -> bool {
+        self.choose(name, &[false, true])
+    }
+}
+
+#[derive(Debug)]
+pub struct Plan {
+    pub seed: Seed,
+    pub brokers: usize,
+    pub voters: usize,
+    pub has_dedicated_controllers: bool,
+    pub has_dynamic_quorum: bool,
+    pub racks: i32,
+    pub log_dirs: usize,
+    pub has_metadata_dir: bool,
+    /// The release whose feature levels the cluster starts with; `None` for the latest.
+    pub release: Option<&'static str>,
+    /// Of all topics.
+    pub replication_factor: usize,
+    /// No topic ever has a lower `min.insync.replicas`.
+    pub min_isr: usize,
+    /// Whether brokers sync each write.
+    pub is_durable: bool,
+    pub is_tiered: bool,
+    /// Average time between two requests of a client.
+    pub pause: Duration,
+    /// No round starts after this time.
+    pub duration: Duration,
+    pub hardware: Hardware,
+}
+
+impl Plan {
+    pub fn new(seed: Seed) -> Self {
+        let brokers = seed.choose("brokers", &[1, 2, 3, 3, 3, 3, 3, 4, 4, 4, 5, 6, 7]);
+        let has_dedicated_controllers = seed.enables("dedicated controllers");
+        let voters = seed.choose("voters", &[1, 1, 2, 3, 3, 3, 3, 5]);
+        let replication_factor = seed
+            .choose("replication factor", &[1, 2, 3, 3, 3, 3, 3, 4])
+            .min(brokers);
+        let is_old = seed.choose("old release", &[false, false, false, true]);
+        let (pause_ms, duration_s) = seed.choose(
+            "pace",
+            &[(100, 60), (300, 180), (300, 180), (1000, 400), (3000, 900)],
+        );
+        Self {
+            seed,
+            brokers,
+            voters: if has_dedicated_controllers {
+                voters
+            } else {
+                voters.min(brokers)
+            },
+            has_dedicated_controllers,
+            has_dynamic_quorum: seed.enables("dynamic quorum"),
+            racks: seed.choose("racks", &[0, 0, 2, 3]),
+            log_dirs: seed.choose("log directories", &[1, 1, 2, 3]),
+            has_metadata_dir: seed.enables("metadata directory"),
+            release: is_old.then(|| seed.choose("release", &["3.9", "4.0", "4.1"])),
+            replication_factor,
+            min_isr: seed.choose("min ISR", &[1, 2, 2, 2]).min(replication_factor),
+            is_durable: seed.choose("durable", &[false, false, true]),
+            is_tiered: seed.choose("tiered", &[false, false, true]),
+            pause: Duration::from_millis(pause_ms),
+            duration: Duration::from_secs(duration_s),
+            hardware: Hardware {
+                cores: seed.choose("cores", &[1, 1, 2, 4]),
+                preemption_interval: seed.choose("preemption", &[8, 64, 1024]),
+                sync_max: Duration::from_micros(seed.choose("sync", &[200, 2000, 20_000])),
+                latency_max: Duration::from_micros(seed.choose("latency", &[200, 2000, 20_000])),
+                socket_buffer_bytes: seed.choose("socket buffer", &[2000, 16_000, 64_000]),
+                has_ordered_journal: seed.enables("ordered journal"),
+            },
+        }
+    }
+
+    /// Returns the settings that all nodes share.
+    pub fn settings(&self) -> Vec<(&'static str, String)> {
+        let chosen = SETTINGS
+            .iter()
+            .map(|(key, values)| (*key, self.seed.choose(key, values).to_owned()));
+        let mut settings: Vec<_> = chosen.filter(|(_, value)| !value.is_empty()).collect();
+        settings.extend(REPLICATION_FACTORS.map(|key| (key, self.replication_factor.to_string())));
+        settings.extend(MIN_ISRS.map(|key| (key, self.min_isr.to_string())));
+        settings.extend(
+            self.is_durable
+                .then(|| ("log.flush.interval.messages", "1".to_owned())),
+        );
+        settings.extend(
+            self.is_tiered
+                .then(|| ("ottla.tiered.url", "file:///sim/store/objects".to_owned())),
+        );
+        settings
+    }
+
+    pub fn setting(&self, key: &str) -> Option<String> {
+        self.settings()
+            .into_iter()
+            .find_map(|(name, value)| (name == key).then_some(value))
+    }
+}

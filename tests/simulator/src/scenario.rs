@@ -1,0 +1,114 @@
+//! One run: starts the cluster and its load, runs rounds of concurrent actions, and checks the result.
+
+use std::time::Duration;
+
+use anyhow::Result;
+use futures::future::join_all;
+use tokio::task::{LocalSet, spawn_local};
+use tracing::info;
+
+use crate::actions::{Action, FAULTS, LOSSES, OPERATIONS, PROCEDURES, choose};
+use crate::checks::{leaks, recovery, replicas};
+use crate::cluster::{CLIENT_ADDRESS, Cluster, feature_level, one_in, wait_up_to};
+use crate::kernel::{self, Process};
+use crate::load::Load;
+use crate::plan::{Plan, Seed};
+use crate::report::{self, now};
+
+/// Limit for a whole run, which only a client or a tool that hangs can reach.
+const DURATION_MAX: Duration = Duration::from_secs(3 * 3600);
+
+/// Returns the first finding as an error. Findings in other tasks end the process.
+pub fn run(seed: u64, until: Option<Duration>) -> Result<()> {
+    let plan = Plan::new(Seed(seed));
+    kernel::boot(
+        seed,
+        plan.hardware,
+        Process::new("scenario", CLIENT_ADDRESS, Vec::new()),
+    );
+    kernel::with(|kernel| {
+        kernel.alarm = Some((until.unwrap_or(DURATION_MAX), || {
+            report::fail("the time limit has ended the run")
+        }))
+    });
+    // This thread has already initialized its hash keys from real randomness, so the scenario needs a new one.
+    let scenario = std::thread::Builder::new().stack_size(16 << 20).spawn(move || {
+        fastrand::seed(seed);
+        let runtime = Box::leak(Box::new(
+            tokio::runtime::Builder::new_current_thread()
+                .enable_all()
+                .build()?,
+        ));
+        Box::leak(Box::new(LocalSet::new())).block_on(runtime, simulate(plan))
+    });
+    scenario?
+        .join()
+        .unwrap_or_else(|panic| std::panic::resume_unwind(panic))
+}
+
+async fn simulate(plan: Plan) -> Result<()> {
+    info!("{plan:?}");
+    info!(
+        "{}",
+        ottla_client::join(
+            plan.settings()
+                .iter()
+                .map(|(key, value)| format!("{key}={value}")),
+            " "
+        )
+    );
+    let cluster = Cluster::start(plan)?;
+    report::count("nodes", cluster.nodes().len());
+    spawn_local(leaks::watch_for_busy_loops(cluster));
+    if one_in(5) {
+        run_all(cluster, choose(cluster, FAULTS, 1..=2)).await;
+    }
+    recovery::create_probe_topic(cluster).await?;
+    let load = Load::start(cluster).await?;
+    let end = now() + cluster.plan.duration;
+    while now() < end {
+        round(cluster).await?;
+        wait_up_to(10).await;
+    }
+    info!("the faults have ended");
+    recovery::await_recovery(cluster).await?;
+    load.finish(cluster).await?;
+    replicas::check_all().await?;
+    leaks::check(cluster).await
+}
+
+async fn round(cluster: &'static Cluster) -> Result<()> {
+    let mut actions = choose(cluster, FAULTS, 0..=4);
+    actions.extend(choose(cluster, OPERATIONS, 0..=4));
+    match fastrand::u8(..10) {
+        0..2 => {
+            recovery::await_recovery(cluster).await?;
+            run_all(cluster, choose(cluster, PROCEDURES, 1..=1)).await;
+        }
+        // Replication covers the loss of one node's data at a time. During other faults, it does so only with KIP-966.
+        2..5 if cluster.plan.replication_factor > 1 => {
+            recovery::await_recovery(cluster).await?;
+            if cluster.plan.min_isr < 2 || feature_level("eligible.leader.replicas.version").await? == 0 {
+                actions.clear();
+            }
+            cluster.has_loss.set(true);
+            cluster.is_disturbed.set(!actions.is_empty());
+            actions.extend(choose(cluster, LOSSES, 1..=1));
+            run_all(cluster, actions).await;
+            recovery::await_repair(cluster).await?;
+            cluster.has_loss.set(false);
+        }
+        _ => run_all(cluster, actions).await,
+    }
+    Ok(())
+}
+
+/// Runs actions concurrently, each after a random delay.
+pub async fn run_all(cluster: &'static Cluster, actions: Vec<&Action>) {
+    let spread_s = [1, 10, 30][fastrand::usize(..3)];
+    join_all(actions.into_iter().map(async |action| {
+        wait_up_to(spread_s).await;
+        action.run(cluster).await;
+    }))
+    .await;
+}
