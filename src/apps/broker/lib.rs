@@ -59,6 +59,7 @@ pub use ottla_monitoring::{NodeState, NodeStatus};
 use ottla_net::{ConnectionCounts, Server};
 use ottla_replica::ReplicaManager;
 use ottla_replica::log_config::effective;
+use ottla_replica::log_manager::LogManager;
 use ottla_storage::dirs::ClusterIdentity;
 use ottla_storage::{LogDirs, StorageError};
 use ottla_tasks::{critical, spawn_blocking};
@@ -114,6 +115,8 @@ pub struct Broker {
     /// Reloads key stores whose files have changed.
     key_watch: JoinHandle<()>,
     metadata_thread: std::thread::JoinHandle<()>,
+    /// Deletes old segments of the metadata log; `None` if the log manager of the broker role does.
+    metadata_log_manager: Option<LogManager>,
     /// Set until the broker has registered and applied the metadata; `None` on a controller-only node.
     joining: Option<Joining>,
     /// `None` on a controller-only node, and while the broker is joining.
@@ -218,6 +221,7 @@ impl Broker {
         };
         Ok(Self {
             key_watch: watch_keys(&node),
+            metadata_log_manager: log_dirs.manage_metadata(&config, clock),
             node,
             service,
             brokers,
@@ -319,6 +323,9 @@ impl Broker {
         self.node.share_persister.local.close();
         self.node.groups.close();
         self.node.controller.stop().await;
+        if let Some(manager) = self.metadata_log_manager {
+            manager.stop().await;
+        }
         let (log_dirs, metadata_thread) = (self.log_dirs, self.metadata_thread);
         let closed = spawn_blocking(move || {
             if metadata_thread.join().is_err() {
@@ -367,6 +374,11 @@ impl LogDirSet {
 
     fn metadata(&self) -> &Arc<LogDirs> {
         self.metadata.as_ref().unwrap_or(&self.data)
+    }
+
+    fn manage_metadata(&self, config: &BrokerConfig, clock: Arc<dyn Clock>) -> Option<LogManager> {
+        let is_separate = self.metadata.is_some() || !config.is_broker;
+        is_separate.then(|| LogManager::spawn_deferred_io(self.metadata().clone(), clock))
     }
 
     /// Closes the log directories cleanly. If `broker_epoch` is `None`, the logs were never loaded, so the directories

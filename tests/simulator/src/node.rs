@@ -260,6 +260,15 @@ impl Node {
         self.hold()
     }
 
+    /// Kills the node and gives it another address, like a pod that is scheduled again. The old address stops responding.
+    pub fn relocate(&self) -> Hold<'_> {
+        let old = self
+            .address
+            .replace(Ipv4Addr::from_bits(self.address.get().to_bits() + 256));
+        kernel::with(|kernel| kernel.power_off(old));
+        self.crash(Crash::Kill)
+    }
+
     /// Lets this process and the next ones crash at a file call.
     pub fn set_pending_crash(&self, crash: Option<Crash>) {
         self.pending_crash.set(crash);

@@ -8,13 +8,15 @@ use tokio::task::{LocalSet, spawn_local};
 use tracing::info;
 
 use crate::actions::{Action, FAULTS, LOSSES, OPERATIONS, PROCEDURES, choose};
-use crate::checks::{leaks, recovery, replicas};
+use crate::checks::{leaks, must, recovery, replicas};
 use crate::cluster::{CLIENT_ADDRESS, Cluster, feature_level, one_in, wait_up_to};
 use crate::kernel::{self, Process};
 use crate::load::Load;
 use crate::plan::{Plan, Seed};
 use crate::report::{self, now};
 
+/// No round starts after this number of scheduling decisions, so that each seed can be repeated quickly.
+const STEPS_MAX: u64 = 300_000;
 /// Limit for a whole run, which only a client or a tool that hangs can reach.
 const DURATION_MAX: Duration = Duration::from_secs(3 * 3600);
 
@@ -66,7 +68,7 @@ async fn simulate(plan: Plan) -> Result<()> {
     recovery::create_probe_topic(cluster).await?;
     let load = Load::start(cluster).await?;
     let end = now() + cluster.plan.duration;
-    while now() < end {
+    while now() < end && kernel::with(|kernel| kernel.steps) < STEPS_MAX {
         round(cluster).await?;
         wait_up_to(10).await;
     }
@@ -74,6 +76,13 @@ async fn simulate(plan: Plan) -> Result<()> {
     recovery::await_recovery(cluster).await?;
     load.finish(cluster).await?;
     replicas::check_all().await?;
+    must("end all transactions and throttles", async || {
+        leaks::check_state(cluster).await
+    })
+    .await;
+    if !cluster.plan.is_tiered && one_in(3) {
+        recovery::check_blackout(cluster).await?;
+    }
     leaks::check(cluster).await
 }
 

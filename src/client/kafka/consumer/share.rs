@@ -173,6 +173,9 @@ impl ShareConsumer {
         for leader in std::mem::take(&mut self.sessions).into_keys() {
             result = result.and(self.close_session(leader).await);
         }
+        if !self.acknowledged.is_empty() {
+            result = result.and(Err(ApiError::new(ErrorCode::ShareSessionNotFound, None).into()));
+        }
         self.member_epoch = LEAVE;
         result.and(self.send_heartbeat().await)?;
         let failed = self.acknowledgement_errors.pop_first();
@@ -249,16 +252,26 @@ impl ShareConsumer {
 
     /// Looks up the leaders of the assigned partitions. Heartbeat responses do not report leader changes.
     async fn find_leaders(&mut self) -> Result<(), ClientError> {
-        self.partitions.clear();
+        let mut current = BTreeMap::new();
         if !self.assigned.is_empty() {
             let topic = self.client.topic(&self.topic).await?;
             self.topic_id = topic.id;
             let partitions = topic.partitions.iter();
             let assigned = partitions.filter(|partition| self.assigned.contains(&partition.index));
-            self.partitions = assigned
+            current = assigned
                 .filter_map(|partition| Some((partition.index, partition.leader?)))
                 .collect();
         }
+        // No later request can carry the acknowledgements of a partition that was revoked or has another leader.
+        for (index, leader) in self.partitions.clone() {
+            if current.get(&index) != Some(&leader) && self.acknowledged.contains_key(&index) {
+                self.sessions.remove(&leader);
+                if let Err(error) = self.close_session(leader).await {
+                    self.fail_acknowledgements(index, api_error(&error));
+                }
+            }
+        }
+        self.partitions = current;
         let leaders: BTreeSet<i32> = self.partitions.values().copied().collect();
         self.sessions.retain(|leader, _| leaders.contains(leader));
         Ok(())

@@ -358,11 +358,16 @@ impl<'a> PartitionChange<'a> {
         let before = self.partition.leader;
         let last_known_elr = &self.partition.last_known_elr;
         let leads_on = record.leader >= 0 || (before != NO_LEADER && record.leader != NO_LEADER);
+        // A partition that went offline before ELR was enabled has its last leader in the ISR.
+        let last = match self.partition.isr[..] {
+            [only] => only,
+            _ => before,
+        };
         if record.isr.as_ref().is_some_and(Vec::is_empty)
-            && self.replicas.contains(&before)
-            && last_known_elr.as_slice() != [before]
+            && self.replicas.contains(&last)
+            && last_known_elr.as_slice() != [last]
         {
-            record.last_known_elr = Some(vec![before]);
+            record.last_known_elr = Some(vec![last]);
         } else if leads_on && !last_known_elr.is_empty() {
             record.last_known_elr = Some(Vec::new());
         }

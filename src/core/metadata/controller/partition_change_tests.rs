@@ -67,6 +67,21 @@ fn an_offline_partition_keeps_its_elr_after_elr_was_disabled() {
 }
 
 #[test]
+fn an_offline_partition_keeps_its_last_leader_after_elr_was_enabled() {
+    let crashed = |change: &mut PartitionChange<'_>| {
+        leave(2)(change);
+        change.unclean_shutdown = Some(2);
+    };
+    check(
+        &elr_cluster(&[(1, false), (2, true)]),
+        "1,2/2/-/-/-1",
+        crashed,
+        "1,2/-/-/2/-1",
+        0,
+    );
+}
+
+#[test]
 fn a_broker_leaves() {
     let alive = cluster(&[(1, false), (2, false), (3, false)]);
     check(&alive, "1,2,3/1,2,3/-/-/1", leave(1), "1,2,3/2,3/-/-/2", 1);

@@ -61,13 +61,27 @@ pub struct LogManager {
 impl LogManager {
     /// Starts the tasks. `dirs` must already be loaded.
     pub fn spawn(dirs: Arc<LogDirs>, clock: Arc<dyn Clock>, intervals: Intervals) -> Self {
+        Self::spawn_tasks(
+            &[Task::Periodic, Task::Syncs, Task::Unlinks],
+            dirs,
+            clock,
+            intervals,
+        )
+    }
+
+    /// Starts only the syncs and deletions of files, for a directory that has just the metadata log.
+    pub fn spawn_deferred_io(dirs: Arc<LogDirs>, clock: Arc<dyn Clock>) -> Self {
+        Self::spawn_tasks(&[Task::Syncs, Task::Unlinks], dirs, clock, Intervals::default())
+    }
+
+    fn spawn_tasks(kinds: &[Task], dirs: Arc<LogDirs>, clock: Arc<dyn Clock>, intervals: Intervals) -> Self {
         let (stop, stopped) = watch::channel(false);
         let (wake, woken) = watch::channel(());
         dirs.deferred_io()
             .set_wake(Arc::new(move || wake.send_replace(())));
         let mut tasks = Vec::new();
         for dir in dirs.dirs() {
-            for task in [Task::Periodic, Task::Syncs, Task::Unlinks] {
+            for &task in kinds {
                 let rounds = JobSchedule::new(dirs.clone(), dir.clone(), clock.clone(), intervals);
                 let rounds = run(task, rounds, woken.clone(), stopped.clone());
                 tasks.push(tokio::spawn(critical("log manager", rounds)));

@@ -78,14 +78,8 @@ pub async fn pause(cluster: &Cluster) -> Result<()> {
     Ok(())
 }
 
-/// Starts a node with another address, like a pod that is scheduled again. The old address stops responding.
 pub async fn relocate(cluster: &Cluster) -> Result<()> {
-    let node = any(cluster.nodes())?;
-    let old = node
-        .address
-        .replace(Ipv4Addr::from_bits(node.address.get().to_bits() + 256));
-    kernel::with(|kernel| kernel.power_off(old));
-    let _down = node.crash(Crash::Kill);
+    let _down = any(cluster.nodes())?.relocate();
     wait_up_to(20).await;
     Ok(())
 }
@@ -193,23 +187,30 @@ pub async fn reset_connections(_: &Cluster) -> Result<()> {
 
 /// Gives a volume these faults for a while. A later fault of the same volume replaces them.
 async fn disturb_volume(volume: VolumeId, faults: Faults) -> Result<()> {
-    info!("{}: {faults:?}", path(volume));
-    kernel::with(|kernel| kernel.volumes[volume].faults = faults);
+    set_faults(volume, faults);
     wait_up_to(DURATION_MAX_S).await;
+    set_faults(volume, Faults::default());
+    Ok(())
+}
+
+pub fn set_faults(volume: VolumeId, faults: Faults) {
+    info!("{}: {faults:?}", path(volume));
     kernel::with(|kernel| {
-        kernel.volumes[volume].faults = Faults::default();
+        kernel.volumes[volume].faults = faults;
         kernel.wake(Wait::Volume(volume), usize::MAX);
     });
-    Ok(())
 }
 
 fn any_volume(cluster: &Cluster) -> Result<VolumeId> {
     any(&any(cluster.nodes())?.volumes).copied()
 }
 
+/// A log directory that is full when its node starts can stay offline, so the operator then restarts the node.
 pub async fn full_disk(cluster: &Cluster) -> Result<()> {
-    let volume = any_volume(cluster)?;
-    let limit_bytes = Some(kernel::with(|kernel| kernel.volumes[volume].used_bytes) + any([0, 0, 20_000])?);
+    let node = any(cluster.nodes())?;
+    let (volume, process) = (*any(&node.volumes)?, node.process().filter(|_| node.is_ready()));
+    let used_bytes = kernel::with(|kernel| kernel.volumes[volume].used_bytes);
+    let limit_bytes = Some(any([0, used_bytes, used_bytes + 20_000])?);
     disturb_volume(
         volume,
         Faults {
@@ -217,7 +218,11 @@ pub async fn full_disk(cluster: &Cluster) -> Result<()> {
             ..Faults::default()
         },
     )
-    .await
+    .await?;
+    if node.process() != process {
+        drop(node.stop().await);
+    }
+    Ok(())
 }
 
 /// A failed log directory stays offline, so the operator restarts the node afterwards.

@@ -49,7 +49,7 @@ pub const OPERATIONS: &[Action] = actions![operations:
 
 /// Longer work with its own checks. It starts in a healthy cluster, one at a time, and injects its own faults.
 pub const PROCEDURES: &[Action] = actions![procedures:
-    outage, proxy_restart, maintain, roll, replace_controllers, add_broker, decommission,
+    outage, failover, exhaustion, proxy_restart, maintain, roll, replace_controllers, add_broker, decommission,
 ];
 
 /// Returns random actions. A seed disables some actions and prefers others, so that rare combinations are common in some runs.
@@ -60,7 +60,7 @@ pub fn choose(
 ) -> Vec<&'static Action> {
     let weighted = actions
         .iter()
-        .flat_map(|action| vec![action; cluster.plan.seed.choose(action.name, &[0, 0, 1, 1, 6])]);
+        .flat_map(|action| vec![action; cluster.plan.seed.choose(action.name, &[0, 1, 1, 8])]);
     let weighted: Vec<_> = weighted.collect();
     (0..fastrand::usize(count))
         .filter_map(|_| fastrand::choice(&weighted).copied())

@@ -67,13 +67,18 @@ pub async fn delete_topic(cluster: &Cluster) -> Result<()> {
 }
 
 pub async fn trim(cluster: &Cluster) -> Result<()> {
-    let (partition, offset) = any(cluster.streams.borrow().clone())?.permit_trim()?;
+    let stream = any(cluster.streams.borrow().clone())?;
+    let (partition, offset) = stream.permit_trim()?;
     info!("trimming {partition} to {offset}");
     any(connect()
         .await?
-        .delete_records(&[(partition, offset)].into())
+        .delete_records(&[(partition.clone(), offset)].into())
         .await)?
     .1?;
+    // DeleteRecords does not wait for replicas that are offline, and decision 34 has an exception for remote segments.
+    if cluster.plan.replication_factor == 1 && !cluster.plan.is_tiered {
+        stream.final_trims.borrow_mut().push((partition, offset));
+    }
     Ok(())
 }
 
@@ -155,7 +160,7 @@ pub async fn change_topic_settings(_: &Cluster) -> Result<()> {
     set(&any_topic().await?, key, any(values)?).await
 }
 
-/// Raises `min.insync.replicas` of a topic or of the cluster for a while.
+/// Raises `min.insync.replicas` of a topic or of the cluster for a while, or pins that of a broker.
 pub async fn change_min_isr(cluster: &Cluster) -> Result<()> {
     ensure!(!cluster.has_loss.get(), "the change clears the ELR");
     let resource = if fastrand::bool() {
@@ -164,6 +169,10 @@ pub async fn change_min_isr(cluster: &Cluster) -> Result<()> {
         ConfigResource::new(ResourceKind::Broker, "")
     };
     ensure!(!resource.name.starts_with("stream"), "the topic may be deleted");
+    if one_in(4) {
+        let broker = ConfigResource::new(ResourceKind::Broker, any(cluster.brokers())?.id.to_string());
+        return set(&broker, "min.insync.replicas", &cluster.plan.min_isr.to_string()).await;
+    }
     let raised = set(
         &resource,
         "min.insync.replicas",

@@ -5,22 +5,27 @@ use std::time::Duration;
 use anyhow::{Context as _, Result, ensure};
 use futures::future::join_all;
 use ottla_client::quorum::Endpoint;
+use ottla_client::{Election, NewTopic};
 use ottla_client_operations::balancer::Goal;
 use ottla_client_operations::maintenance::roll::{Roll, RollOptions};
 use ottla_client_operations::maintenance::{self, Terms, Waiting};
 use ottla_config::Address;
+use tokio::time::{sleep, timeout};
 use tracing::info;
 
-use super::faults::{harmless_crash, machines, with_rules};
+use super::faults::{DURATION_MAX_S, harmless_crash, machines, set_faults, with_rules};
 use super::operations::request_goal;
 use super::{FAULTS, choose};
-use crate::checks::{RECOVERY_MAX, must, recovery};
-use crate::cluster::{BROKER_ID_MAX, Cluster, any, connect, some, wait_up_to};
-use crate::kernel::{self, Effect, Rule};
+use crate::checks::{RECOVERY_MAX, RETRY_INTERVAL, must, recovery};
+use crate::cluster::{BROKER_ID_MAX, Cluster, any, connect, one_in, some, wait_up_to};
+use crate::kernel::{self, Crash, Effect, Faults, Rule};
+use crate::load::create;
 use crate::node::{CONTROLLER_LISTENER, CONTROLLER_PORT, Node};
 use crate::report::fail;
 use crate::scenario::run_all;
 
+const RETRANSMISSION_MAX: Duration = Duration::from_secs(65);
+const PROMPT_WRITE_MAX: Duration = Duration::from_secs(6);
 const TERMS: Terms = Terms {
     duration: Duration::from_secs(3600),
     allows_unavailable: false,
@@ -57,6 +62,92 @@ pub async fn outage(cluster: &'static Cluster) -> Result<()> {
     Ok(())
 }
 
+/// Waits until TCP has retransmitted all packets that earlier faults have dropped, so that the next fault is the only one.
+async fn settle() {
+    while kernel::with(|kernel| kernel.now < kernel.network.last_drop + RETRANSMISSION_MAX) {
+        sleep(RETRY_INTERVAL).await;
+    }
+    sleep(2 * RETRY_INTERVAL).await;
+}
+
+/// Writes must succeed without waiting for a session or a request to time out.
+async fn write_promptly(when: &str, transactional_id: Option<&str>) {
+    let written = timeout(
+        PROMPT_WRITE_MAX,
+        recovery::write_to_all_partitions(transactional_id),
+    )
+    .await;
+    if let Err(error) = written.map_err(Into::into).flatten() {
+        fail(error.context(format!("a write failed {when}")));
+    }
+}
+
+/// A broker ends and returns. The times are those of `docs/operating/fast-failover.md`, with a wide margin.
+pub async fn failover(cluster: &'static Cluster) -> Result<()> {
+    let node = any(cluster.nodes_where(|node| !node.is_controller && is_dispensable(cluster, node)))?;
+    let unreplicated = NewTopic {
+        name: "unreplicated".to_owned(),
+        assignment: vec![vec![node.id]],
+        ..NewTopic::default()
+    };
+    if fastrand::bool() {
+        create(&unreplicated).await;
+    }
+    must("commit a transaction", async || {
+        recovery::write_to_all_partitions(Some("probe")).await
+    })
+    .await;
+    settle().await;
+    if cluster
+        .plan
+        .setting("ottla.broker.early.fencing.enable")
+        .is_none()
+        && fastrand::bool()
+    {
+        let _down = node.crash(Crash::Kill);
+        write_promptly("after the end of a broker", None).await;
+    } else {
+        drop(node.relocate());
+    }
+    recovery::await_recovery(cluster).await?;
+    connect().await?.elect_leaders(Election::Preferred, None).await?;
+    write_promptly("after the return of a broker", Some("probe")).await;
+    connect().await?.delete_topics(&[&unreplicated.name]).await?;
+    Ok(())
+}
+
+/// A node lacks disk space or file descriptors until the others have taken over (decisions 19 and 25).
+pub async fn exhaustion(cluster: &'static Cluster) -> Result<()> {
+    let node = any(cluster.nodes_where(|node| is_dispensable(cluster, node)))?;
+    let (process, volume) = (
+        node.process().context("the node is down")?,
+        (!one_in(4)).then_some(*any(&node.volumes)?),
+    );
+    let set = |is_exhausted: bool| match volume {
+        Some(volume) => set_faults(
+            volume,
+            Faults {
+                limit_bytes: is_exhausted.then_some(0),
+                ..Faults::default()
+            },
+        ),
+        None => kernel::with(|kernel| kernel.processes[process].is_out_of_descriptors = is_exhausted),
+    };
+    info!("exhausting {}", node.name);
+    set(true);
+    wait_up_to(DURATION_MAX_S).await;
+    must("write without a node", async || {
+        for _ in 0..20 {
+            recovery::write_to_all_partitions(None).await?;
+            wait_up_to(4).await;
+        }
+        Ok(())
+    })
+    .await;
+    set(false);
+    Ok(())
+}
+
 /// Some brokers refuse connections for less than a session timeout. No partition may fall below its minimum ISR (decision 13).
 pub async fn proxy_restart(cluster: &'static Cluster) -> Result<()> {
     ensure!(
@@ -67,6 +158,7 @@ pub async fn proxy_restart(cluster: &'static Cluster) -> Result<()> {
         cluster.plan.setting("broker.session.timeout.ms").is_none(),
         "sessions may expire"
     );
+    settle().await;
     let brokers = some(cluster.nodes_where(|node| !node.is_controller));
     let to: Vec<_> = brokers.iter().map(|node| node.address.get()).collect();
     let mut connections = kernel::with(|kernel| kernel.network.open_connections());
@@ -110,7 +202,7 @@ pub async fn proxy_restart(cluster: &'static Cluster) -> Result<()> {
 async fn restart(nodes: Vec<&Node>) {
     let _down = join_all(nodes.iter().map(|node| node.stop())).await;
     wait_up_to(20).await;
-    if let Err(error) = recovery::write_to_all_partitions().await {
+    if let Err(error) = recovery::write_to_all_partitions(None).await {
         fail(error.context("a write failed during maintenance"));
     }
 }

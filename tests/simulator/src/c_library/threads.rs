@@ -12,6 +12,8 @@ use crate::kernel::{self, Result, Wait, block, preempt, sleep, with};
 
 /// Value of the monotonic clock at the start of a simulation.
 const UPTIME: Duration = Duration::from_secs(600);
+const PR_FUTEX_HASH: i32 = 78;
+const PR_FUTEX_HASH_SET_SLOTS: u64 = 1;
 const OPEN_FILES_MAX: u64 = 100_000;
 /// parking_lot passes a lock directly to a waiting thread if it has not done so for up to a millisecond. It keeps that time for
 /// each hash of an address, which differs between runs. With this delay, it always passes the lock.
@@ -126,6 +128,8 @@ pub fn stay_on_core(index: Option<usize>) {
         libc::CPU_ZERO(&mut set);
         libc::CPU_SET(core.unwrap_or(libc::sched_getcpu().max(0) as usize), &mut set);
         libc::sched_setaffinity(0, size_of_val(&set), &raw const set);
+        // The threads of crashed processes wait forever, and would fill the 16 default buckets of Linux 6.17 and later.
+        libc::prctl(PR_FUTEX_HASH, PR_FUTEX_HASH_SET_SLOTS, 4096_u64, 0_u64, 0_u64);
         // A woken thread then does not preempt the previous one, which is about to wait.
         libc::sched_setscheduler(0, libc::SCHED_BATCH, &libc::sched_param { sched_priority: 0 });
     }

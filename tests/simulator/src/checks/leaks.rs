@@ -1,8 +1,10 @@
 //! Checks that the nodes release their resources: CPU, files, objects, connections, throttles and memory.
 
+use std::collections::BTreeSet;
 use std::time::Duration;
 
 use anyhow::{Result, ensure};
+use ottla_base::ids::uuid_to_string;
 use ottla_client::configs::{ConfigResource, ConfigSource, ResourceKind};
 use ottla_client::transactions::TransactionFilter;
 use tokio::time::sleep;
@@ -11,7 +13,7 @@ use tracing::info;
 use super::must;
 use crate::c_library::allocated_bytes;
 use crate::cluster::{CLIENT_ADDRESS, Cluster, connect};
-use crate::kernel;
+use crate::kernel::{self, VolumeId};
 use crate::node::{Node, path};
 use crate::report::fail;
 
@@ -39,10 +41,14 @@ pub async fn watch_for_busy_loops(cluster: &Cluster) {
 
 /// Deletes all topics of the clients, and waits until nothing is left of them.
 pub async fn check(cluster: &Cluster) -> Result<()> {
-    must("end all transactions and throttles", async || {
-        check_state(cluster).await
-    })
-    .await;
+    // Objects may remain if the brokers crash during the deletion of a topic, so only these topics count.
+    let ids: Vec<_> = connect()
+        .await?
+        .all_topics()
+        .await?
+        .iter()
+        .map(|topic| uuid_to_string(topic.id))
+        .collect();
     info!("deleting all topics");
     must("delete the topics", async || {
         let client = connect().await?;
@@ -57,13 +63,28 @@ pub async fn check(cluster: &Cluster) -> Result<()> {
         Ok(())
     })
     .await;
+    // The internal logs keep creating temporary files.
+    let old = files(cluster);
     must("release all resources", async || {
+        for file in files(cluster) {
+            let is_internal = file.contains("/__");
+            let is_temporary = TEMPORARY_SUFFIXES.iter().any(|suffix| file.ends_with(suffix));
+            let is_leaked = if is_internal {
+                is_temporary && old.contains(&file)
+            } else {
+                is_temporary || file.ends_with(".log")
+            };
+            ensure!(
+                !is_leaked || file.contains("-stray") || file.contains("quarantine"),
+                "{file} still exists"
+            );
+        }
         cluster.nodes().into_iter().try_for_each(check_node)?;
         // Names with `#` are incomplete uploads, which only a store in a file system shows.
         let objects = kernel::with(|kernel| kernel.volumes[cluster.store].walk());
-        let object = objects
-            .iter()
-            .find(|(path, _)| path.contains('.') && !path.contains('#'));
+        let object = objects.iter().find(|(path, _)| {
+            path.contains('.') && !path.contains('#') && ids.iter().any(|id| path.contains(id))
+        });
         ensure!(object.is_none(), "the store still has {object:?}");
         Ok(())
     })
@@ -71,7 +92,24 @@ pub async fn check(cluster: &Cluster) -> Result<()> {
     Ok(())
 }
 
-async fn check_state(cluster: &Cluster) -> Result<()> {
+fn files(cluster: &Cluster) -> BTreeSet<String> {
+    let of_volume = |volume: &VolumeId| {
+        let (root, files) = (
+            path(*volume),
+            kernel::with(|kernel| kernel.volumes[*volume].walk()),
+        );
+        files.into_iter().map(move |(file, _)| format!("{root}{file}"))
+    };
+    cluster
+        .nodes()
+        .iter()
+        .flat_map(|node| &node.volumes)
+        .flat_map(of_volume)
+        .collect()
+}
+
+/// Checks that no transaction is open and no throttle is set.
+pub async fn check_state(cluster: &Cluster) -> Result<()> {
     let client = connect().await?;
     for transaction in client.list_transactions(&TransactionFilter::default()).await? {
         ensure!(
@@ -101,18 +139,6 @@ fn check_node(node: &Node) -> Result<()> {
     let Some(process) = node.process() else {
         anyhow::bail!("{} is down", node.name)
     };
-    for volume in &node.volumes {
-        for (file, _) in kernel::with(|kernel| kernel.volumes[*volume].walk()) {
-            let is_kept = file.contains("-stray") || file.contains("quarantine");
-            let is_of_deleted_topic = file.ends_with(".log") && !file.starts_with("/__");
-            let is_temporary = TEMPORARY_SUFFIXES.iter().any(|suffix| file.ends_with(suffix));
-            ensure!(
-                is_kept || !(is_of_deleted_topic || is_temporary),
-                "{}{file} still exists",
-                path(*volume)
-            );
-        }
-    }
     let deleted = kernel::with(|kernel| kernel.deleted_open_files(process));
     ensure!(
         deleted.is_empty(),

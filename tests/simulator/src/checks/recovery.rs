@@ -3,15 +3,17 @@
 use std::sync::mpsc;
 
 use anyhow::{Context as _, Result, ensure};
+use futures::future::join_all;
 use ottla_client::producer::Record;
 use ottla_client::{Client, NewTopic, Producer, ProducerSettings};
-use ottla_client_operations::balancer::read_directives;
+use ottla_client_operations::balancer::{Directive, read_directives};
 use ottla_client_operations::health::{Health, State};
 use ottla_client_operations::repairs;
 use tracing::info;
 
 use super::must;
-use crate::cluster::{Cluster, client_config, connect};
+use crate::cluster::{Cluster, client_config, connect, wait_up_to};
+use crate::kernel::Crash;
 use crate::load::create;
 use crate::node::Node;
 
@@ -35,7 +37,10 @@ pub async fn await_recovery(cluster: &Cluster) -> Result<()> {
         let client = connect().await?;
         check_partitions(cluster, &client, None).await?;
         check_moves(cluster, &client).await?;
-        write_to_all_partitions().await?;
+        write_to_all_partitions(None).await?;
+        for stream in cluster.streams.clone().into_inner() {
+            stream.check_trims(&client).await?;
+        }
         let health = Health::of(&State::read(&client).await?);
         ensure!(health.healthy, "the health check reports {:?}", health.problems);
         let quorum = client.describe_quorum().await?;
@@ -65,6 +70,30 @@ pub async fn await_repair(cluster: &Cluster) -> Result<()> {
     await_recovery(cluster).await?;
     must("repair all damage", async || check_scrub().await).await;
     Ok(())
+}
+
+/// Cuts the power of all nodes, which may lose acknowledged records. When the operator has accepted that, the cluster must
+/// recover, and its replicas must agree.
+pub async fn check_blackout(cluster: &Cluster) -> Result<()> {
+    join_all(cluster.nodes().into_iter().map(async |node| {
+        let _down = node.crash(Crash::PowerLoss);
+        wait_up_to(30).await;
+    }))
+    .await;
+    must("recover from a blackout", async || {
+        check_nodes(cluster, None)?;
+        let client = connect().await?;
+        let all = repairs::Selection::new(&client, &[], &[]).await?;
+        let lost = repairs::plan_losses(&all, &repairs::damage(&client, &all).await?.damage);
+        repairs::accept_losses(&client, &lost).await?;
+        check_partitions(cluster, &client, None).await?;
+        check_scrub().await
+    })
+    .await;
+    await_recovery(cluster).await?;
+    super::replicas::compare_batches()
+        .await
+        .context("after a blackout")
 }
 
 pub async fn check_scrub() -> Result<()> {
@@ -101,7 +130,7 @@ pub async fn check_without(cluster: &Cluster, absent: &Node) -> Result<()> {
     // The node may have been the last eligible replica.
     if hosted.iter().all(|partition| partition.leader.is_some()) {
         check_partitions(cluster, &client, Some(absent.id)).await?;
-        write_to_all_partitions().await?;
+        write_to_all_partitions(None).await?;
     }
     Ok(())
 }
@@ -152,7 +181,8 @@ async fn check_moves(cluster: &Cluster, client: &Client) -> Result<()> {
             "{replica:?} is still moving between log directories"
         );
     }
-    let directives = read_directives(client).await?;
+    let mut directives = read_directives(client).await?;
+    directives.retain(|directive| !matches!(directive, Directive::Decommissioned(_)));
     ensure!(
         directives.is_empty(),
         "the balancer has not finished: {directives:?}"
@@ -160,12 +190,13 @@ async fn check_moves(cluster: &Cluster, client: &Client) -> Result<()> {
     Ok(())
 }
 
-/// Writes a record with `acks=all` to each partition of the probe topic.
-pub async fn write_to_all_partitions() -> Result<()> {
+/// Writes a record with `acks=all` to each partition of the probe topic. With an id, it does so in two transactions, of which
+/// the second needs the markers of the first.
+pub async fn write_to_all_partitions(transactional_id: Option<&str>) -> Result<()> {
     let client = connect().await?;
     let settings = ProducerSettings::new(&client_config(&[
         ("delivery.timeout.ms", "30000"),
-        ("enable.idempotence", "false"),
+        transactional_id.map_or(("enable.idempotence", "false"), |id| ("transactional.id", id)),
     ])?)?;
     let (sender, errors) = mpsc::channel();
     let producer = Producer::open(client.clone(), settings, move |batch| {
@@ -175,18 +206,26 @@ pub async fn write_to_all_partitions() -> Result<()> {
     })
     .await?;
     let writer = producer.topic(PROBE_TOPIC).await?;
-    for partition in client.topic(PROBE_TOPIC).await?.partitions {
-        writer
-            .send(
-                Record {
-                    partition: Some(partition.index),
-                    ..Record::default()
-                },
-                (),
-            )
-            .await;
+    for _ in 0..=transactional_id.iter().len() {
+        if transactional_id.is_some() {
+            producer.begin()?;
+        }
+        for partition in client.topic(PROBE_TOPIC).await?.partitions {
+            writer
+                .send(
+                    Record {
+                        partition: Some(partition.index),
+                        ..Record::default()
+                    },
+                    (),
+                )
+                .await;
+        }
+        producer.flush().await;
+        if transactional_id.is_some() {
+            producer.commit().await?;
+        }
     }
-    producer.flush().await;
     errors
         .try_recv()
         .map_or(Ok(()), |error| Err(anyhow::anyhow!(error)))

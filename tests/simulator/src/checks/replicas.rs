@@ -63,7 +63,7 @@ pub async fn read_topic(name: &str) -> Vec<Content> {
     .await
 }
 
-async fn offset(client: &Client, partition: &TopicPartition, spec: OffsetSpec) -> Result<i64> {
+pub async fn offset(client: &Client, partition: &TopicPartition, spec: OffsetSpec) -> Result<i64> {
     let found = client
         .lookup_offsets(&[(partition.clone(), spec)].into(), Isolation::ReadUncommitted)
         .await;
@@ -109,7 +109,7 @@ async fn read(client: &Client, topic: &Topic, content: &mut Content, end: i64) -
     Ok(())
 }
 
-/// Checks that the replicas of all partitions agree, and that `ottla scrub --compare` finds nothing.
+/// Checks that the replicas of all partitions agree.
 pub async fn check_all() -> Result<()> {
     let client = connect().await?;
     for topic in client.all_topics().await? {
@@ -131,6 +131,12 @@ pub async fn check_all() -> Result<()> {
             }
         }
     }
+    compare_batches().await
+}
+
+/// Checks that `ottla scrub --compare` finds nothing.
+pub async fn compare_batches() -> Result<()> {
+    let client = connect().await?;
     let comparison = compare(&client, &client.all_topics().await?).await?;
     ensure!(
         comparison.differences.is_empty(),

@@ -93,6 +93,8 @@ pub struct Kernel {
     pub now: Duration,
     /// A function that ends the simulation at a time.
     pub alarm: Option<(Duration, fn() -> !)>,
+    /// Number of scheduling decisions, to which the real CPU time is roughly proportional.
+    pub steps: u64,
     pub random: fastrand::Rng,
     pub processes: Vec<Process>,
     pub volumes: Vec<Volume>,

@@ -41,6 +41,8 @@ pub enum Effect {
 pub struct Network {
     pub names: BTreeMap<String, Ipv4Addr>,
     pub rules: Vec<Rule>,
+    /// The time at which a packet was last lost or delayed.
+    pub last_drop: Duration,
     powered_off: BTreeSet<Ipv4Addr>,
     listeners: BTreeMap<SocketAddrV4, Fd>,
     connections: BTreeMap<Endpoints, Box<Connection>>,
@@ -291,6 +293,7 @@ impl Kernel {
         self.trace.write(&packet);
         let mut arrival = self.now + self.up_to(self.hardware.latency_max);
         for effect in self.network.effects(sender.local, sender.remote) {
+            self.network.last_drop = self.now;
             match effect {
                 Effect::Drop { percent } if self.random.u8(..100) < percent => return,
                 Effect::Delay(max) => arrival += self.up_to(max),

@@ -281,6 +281,7 @@ impl Kernel {
     /// Chooses the thread that runs next.
     fn schedule(&mut self) {
         self.now += STEP;
+        self.steps += 1;
         loop {
             while let Some(event) = self.scheduler.events.first_entry()
                 && (event.key().0 <= self.now || self.scheduler.runnable.is_empty())
