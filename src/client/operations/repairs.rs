@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use futures::future::join_all;
 use ottla_base::ErrorCode;
-use ottla_client::repairs::{Action, DamageState, Offsets, QuarantinedFile, Scrub, Status};
+use ottla_client::repairs::{Action, Damage, DamageState, Offsets, QuarantinedFile, Scrub, Status};
 use ottla_client::{Client, ClientError, Topic};
 use serde::Serialize;
 use tokio::time::{Instant, sleep};
@@ -291,13 +291,18 @@ pub async fn accept_losses(client: &Client, lost: &[DamageRow]) -> Result<(), Op
     }
     for row in lost {
         let (deadline, mut interval) = (Instant::now() + REWRITE_WAIT_MAX, POLL_INTERVAL_MIN);
-        let is_reported = |status: Status| {
-            status
-                .damage
-                .iter()
-                .any(|found| overlap(&found.offsets, &row.offsets))
-        };
-        while is_reported(poll(client, row.broker, &mut interval).await?) {
+        loop {
+            let damage = poll(client, row.broker, &mut interval).await?.damage;
+            if !damage.iter().any(|found| overlap(&found.offsets, &row.offsets)) {
+                break;
+            }
+            if damage.iter().any(|found| is_further_loss(found, row, lost)) {
+                let why = format!(
+                    "{} is still damaged, because more records are lost; run the command again",
+                    name(row)
+                );
+                return Err(OperationError::Failed(why));
+            }
             if Instant::now() >= deadline {
                 let why = format!("{} is still damaged; see the log of that broker", name(row));
                 return Err(OperationError::Failed(why));
@@ -305,6 +310,20 @@ pub async fn accept_losses(client: &Client, lost: &[DamageRow]) -> Result<(), Op
         }
     }
     Ok(())
+}
+
+/// Returns whether `found` extends the loss of the partition of `row`. In a compacted topic, the repair may find only after the
+/// first confirmation that the remaining copies are outdated.
+fn is_further_loss(found: &Damage, row: &DamageRow, accepted: &[DamageRow]) -> bool {
+    let lost = &found.offsets;
+    let covers = |DamageRow { offsets, .. }: &DamageRow| {
+        overlap(offsets, lost)
+            && offsets.first_offset <= lost.first_offset
+            && lost.last_offset <= offsets.last_offset
+    };
+    found.state == DamageState::Lost
+        && (&lost.topic, lost.partition) == (&row.offsets.topic, row.offsets.partition)
+        && !accepted.iter().any(covers)
 }
 
 fn overlap(a: &Offsets, b: &Offsets) -> bool {

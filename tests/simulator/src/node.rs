@@ -1,6 +1,7 @@
 //! A machine with a node, and the service manager that restarts its process.
 
 use std::cell::{Cell, RefCell};
+use std::fs;
 use std::net::Ipv4Addr;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
@@ -10,11 +11,12 @@ use anyhow::{Result, anyhow};
 use ottla_broker::{Broker, Environment, Listening};
 use ottla_config::{BrokerConfig, Source};
 use ottla_kraft::format::{FormatOptions, InitialVoter, format};
+use ottla_kraft::metadata_log::repair::manual::accept_loss;
 use tokio::sync::Notify;
 use tokio::time::{sleep, timeout};
 use tracing::{error, info};
 
-use crate::cluster::Cluster;
+use crate::cluster::{Cluster, any};
 use crate::kernel::{self, Crash, Process, ProcessId, ROOT, Volume, VolumeId};
 use crate::plan::Plan;
 use crate::report::fail;
@@ -200,12 +202,33 @@ impl Node {
                 if self.signals.borrow().is_ready.swap(false, Relaxed) && self.failing_disks.get() == 0 {
                     fail(format!("{} has exited: {error}", self.name));
                 }
+                if self.holds.get() == 0 {
+                    if let Err(why) = self.follow_advice(cluster, &error) {
+                        info!("the operator has failed: {why:#}");
+                    }
+                }
                 sleep(Duration::from_secs(5)).await;
             }
             if self.process().is_none() && self.holds.get() == 0 {
                 self.start(self.config(cluster).unwrap_or_else(|error| fail(error)));
             }
         }
+    }
+
+    /// Does what an error at startup tells the operator to do, in the cases that the documentation names.
+    fn follow_advice(&self, cluster: &Cluster, error: &str) -> Result<()> {
+        if let Some((_, rest)) = error.split_once("lies in two log directories: ") {
+            let copies = rest.split([' ', '.']).filter(|word| word.starts_with(ROOT));
+            let older =
+                any(copies.min_by_key(|path| fs::metadata(path).and_then(|copy| copy.created()).ok()))?;
+            info!("removing {older}");
+            fs::remove_dir_all(older)?;
+        } else if error.contains("--accept-loss") && cluster.plan.voters == 1 {
+            // A power loss can leave a hole in the unsynced batches, which looks like damage.
+            let result = accept_loss(&self.config(cluster)?)?;
+            info!("{result}");
+        }
+        Ok(())
     }
 
     fn start(&self, config: BrokerConfig) {

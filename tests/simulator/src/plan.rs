@@ -128,6 +128,7 @@ impl Plan {
         let replication_factor = seed
             .choose("replication factor", &[1, 2, 3, 3, 3, 3, 3, 4])
             .min(brokers);
+        let (has_dynamic_quorum, releases) = (seed.enables("dynamic quorum"), ["3.7", "3.9", "4.0", "4.1"]);
         let is_old = seed.choose("old release", &[false, false, false, true]);
         let (pause_ms, duration_s) = seed.choose(
             "pace",
@@ -142,11 +143,11 @@ impl Plan {
                 voters.min(brokers)
             },
             has_dedicated_controllers,
-            has_dynamic_quorum: seed.enables("dynamic quorum"),
+            has_dynamic_quorum,
             racks: seed.choose("racks", &[0, 0, 2, 3]),
             log_dirs: seed.choose("log directories", &[1, 1, 2, 3]),
             has_metadata_dir: seed.enables("metadata directory"),
-            release: is_old.then(|| seed.choose("release", &["3.9", "4.0", "4.1"])),
+            release: is_old.then(|| seed.choose("release", &releases[usize::from(has_dynamic_quorum)..])),
             replication_factor,
             min_isr: seed.choose("min ISR", &[1, 2, 2, 2]).min(replication_factor),
             is_durable: seed.choose("durable", &[false, false, true]),

@@ -5,13 +5,14 @@ use std::collections::BTreeMap;
 use std::fmt::{self, Write as _};
 use std::io::{self, Write as _};
 use std::path::{Path, PathBuf};
-use std::sync::{Mutex, OnceLock};
+use std::sync::{Mutex, OnceLock, PoisonError};
 use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
+use tokio::sync::Notify;
 use tracing::field::Field;
 use tracing::{Event, Level, Subscriber};
-use tracing_subscriber::filter::Targets;
+use tracing_subscriber::filter::{LevelFilter, Targets};
 use tracing_subscriber::layer::{Context, Layer, SubscriberExt as _};
 use tracing_subscriber::util::SubscriberInitExt as _;
 
@@ -20,6 +21,8 @@ use crate::kernel;
 /// Real time without a system call after which a thread is assumed to be in an endless loop.
 const STANDSTILL_MAX: Duration = Duration::from_secs(300);
 
+/// Notified when a node logs an event, with a preference for rare ones.
+pub static RARE_EVENT: Notify = Notify::const_new();
 static OUTPUT: OnceLock<Output> = OnceLock::new();
 static COUNTERS: Mutex<BTreeMap<String, u64>> = Mutex::new(BTreeMap::new());
 
@@ -42,15 +45,15 @@ pub struct Output {
 
 /// Starts the log, and turns panics and endless loops into findings.
 pub fn start(output: Output) {
-    let levels = output
-        .log
-        .clone()
-        .unwrap_or(Targets::new().with_default(Level::INFO));
+    let printed = output.log.clone().unwrap_or_default();
+    let levels = printed
+        .iter()
+        .map(|(_, level)| level)
+        .chain(printed.default_level());
+    let level = levels.fold(LevelFilter::INFO, LevelFilter::max);
     tracing_subscriber::registry()
-        .with(Log {
-            is_printed: output.log.is_some(),
-        })
-        .with(levels)
+        .with(Log { printed })
+        .with(level)
         .init();
     OUTPUT.get_or_init(|| output);
     std::panic::set_hook(Box::new(|panic| {
@@ -83,13 +86,15 @@ pub fn now() -> Duration {
     kernel::with(|kernel| kernel.now)
 }
 
-pub fn count(name: &str, by: usize) {
+/// Increases a counter, and returns its value.
+pub fn count(name: &str, by: usize) -> u64 {
     // The memory does not belong to the calling node.
     kernel::with(|_| {
-        if let Ok(mut counters) = COUNTERS.lock() {
-            *counters.entry(name.to_owned()).or_default() += by as u64;
-        }
-    });
+        let mut counters = COUNTERS.lock().unwrap_or_else(PoisonError::into_inner);
+        let count = counters.entry(name.to_owned()).or_default();
+        *count += by as u64;
+        *count
+    })
 }
 
 /// Ends the run with a finding.
@@ -151,16 +156,22 @@ fn dump(directory: &Path) -> io::Result<()> {
 
 /// Prints each event with the simulated time and its process, and counts the log statements of the nodes.
 struct Log {
-    is_printed: bool,
+    printed: Targets,
 }
 
 impl<S: Subscriber> Layer<S> for Log {
     fn on_event(&self, event: &Event<'_>, _: Context<'_, S>) {
         let statement = event.metadata();
-        if let (Some(file), Some(line)) = (statement.file(), statement.line()) {
-            count(&format!("{file}:{line}"), 1);
+        if let (Some(file), Some(line)) = (statement.file(), statement.line())
+            && *statement.level() <= Level::INFO
+            && file.starts_with("src/")
+        {
+            let count = count(&format!("{file}:{line}"), 1);
+            if kernel::with(|kernel| kernel.random.u64(..count) == 0) {
+                RARE_EVENT.notify_waiters();
+            }
         }
-        if self.is_printed {
+        if self.printed.would_enable(statement.target(), statement.level()) {
             let (now, name) = kernel::with(|kernel| (kernel.now.as_secs_f64(), kernel.caller().name.clone()));
             let mut line = format!("{now:9.4} {name:8} {:5}", statement.level());
             event.record(&mut |field: &Field, value: &dyn fmt::Debug| {

@@ -5,6 +5,7 @@ use std::time::Duration;
 use anyhow::Result;
 use futures::future::join_all;
 use tokio::task::{LocalSet, spawn_local};
+use tokio::time::timeout;
 use tracing::info;
 
 use crate::actions::{Action, FAULTS, LOSSES, OPERATIONS, PROCEDURES, choose};
@@ -117,6 +118,10 @@ pub async fn run_all(cluster: &'static Cluster, actions: Vec<&Action>) {
     let spread_s = [1, 10, 30][fastrand::usize(..3)];
     join_all(actions.into_iter().map(async |action| {
         wait_up_to(spread_s).await;
+        // Nodes are idle at most random times, so some actions wait until one is in the middle of a change.
+        if fastrand::bool() {
+            let _ = timeout(Duration::from_secs(20), report::RARE_EVENT.notified()).await;
+        }
         action.run(cluster).await;
     }))
     .await;

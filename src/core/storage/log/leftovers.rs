@@ -14,6 +14,9 @@ use crate::quarantine::{Quarantine, Reason};
 /// Suffix of the temporary file that an interrupted index replacement leaves, for all index types.
 const UNFINISHED_INDEX_SUFFIX: &str = "index.tmp";
 
+/// Suffix of a snapshot of the metadata log that was being written or fetched.
+const UNFINISHED_SNAPSHOT_SUFFIX: &str = ".checkpoint.part";
+
 /// Completes interrupted deletions and replacements, and returns the names of the remaining files.
 pub(super) fn finish_interrupted_changes(
     partition_dir: &PartitionDir,
@@ -27,6 +30,7 @@ pub(super) fn finish_interrupted_changes(
             CLEANED_SUFFIX,
             SWAP_SUFFIX,
             UNFINISHED_INDEX_SUFFIX,
+            UNFINISHED_SNAPSHOT_SUFFIX,
         ]
         .iter()
         .any(|s| name.ends_with(s))
@@ -67,11 +71,19 @@ fn remove_unfinished(partition_dir: &PartitionDir, names: &[String]) -> Result<(
         .iter()
         .filter_map(|name| base_of(name, CLEANED_SUFFIX))
         .min();
+    let is_incomplete = |name: &&String| {
+        base_of(name, SWAP_SUFFIX).is_some_and(|base| first_unfinished.is_some_and(|min| base >= min))
+    };
+    // They go first, because after another crash, a `.swap` file without a `.cleaned` one would count as complete.
+    for name in names.iter().filter(is_incomplete) {
+        partition_dir.disk.remove(&partition_dir.path().join(name))?;
+        partition_dir.disk.sync_dir(&partition_dir.path())?;
+    }
     for name in names {
         let is_unfinished = name.ends_with(UNFINISHED_INDEX_SUFFIX)
-            || base_of(name, CLEANED_SUFFIX).is_some()
-            || base_of(name, SWAP_SUFFIX).is_some_and(|base| first_unfinished.is_some_and(|min| base >= min));
-        let is_deleted = name.ends_with(DELETED_SUFFIX) && !name.ends_with(".checkpoint.deleted");
+            || name.ends_with(UNFINISHED_SNAPSHOT_SUFFIX)
+            || base_of(name, CLEANED_SUFFIX).is_some();
+        let is_deleted = name.ends_with(DELETED_SUFFIX);
         // If a deletion was interrupted after the `.log` file, the indexes must not remain, or that file would count as lost.
         if let Some((FileKind::Log, base)) = name.strip_suffix(DELETED_SUFFIX).and_then(FileKind::parse)
             && !partition_dir.file(FileKind::Log, base).exists()

@@ -13,6 +13,7 @@ use std::io::{Seek, SeekFrom};
 use std::sync::Arc;
 
 use super::epochs::epoch_start;
+use super::leftovers::finish_interrupted_changes;
 use super::load::{Checkpointed, offsets_of};
 use super::producers::{self, replay};
 use super::read::index_of;
@@ -150,6 +151,7 @@ impl<'a> Recovery<'a> {
                     .drain(kept..)
                     .rev()
                     .try_for_each(|torn| torn.mark_deleted().map(drop))?;
+                finish_interrupted_changes(self.dir, self.quarantine)?;
             }
         }
         Ok(())

@@ -276,11 +276,15 @@ impl Round<'_> {
     /// Replaces the segments of `prefix` by those of another replica. Adds the offsets to `lost` that only outdated replicas have, or all
     /// damaged ones if no replica can replace this one.
     fn rewrite_compacted(&mut self, prefix: Range<i64>, lost: &mut Vec<Range<i64>>) -> Result<(), Stop> {
-        self.sources.high_watermark_min = prefix.end;
         let (known, mut oldest_ms) = (lost.len(), first_timestamp_ms(self.log));
         for range in self.damage_in(&prefix) {
-            let survey = self.fetch(offsets_of(&range), None)?;
-            oldest_ms = oldest_ms.min(survey.first_ms.unwrap_or(i64::MAX));
+            oldest_ms = oldest_ms.min(self.fetch(offsets_of(&range), None)?.first_ms.unwrap_or(i64::MAX));
+        }
+        // A record can lack its tombstone or marker only if that is old enough to have expired on one of the replicas.
+        let is_safe = oldest_ms > self.now_ms.saturating_sub(self.log.config().delete_retention_ms);
+        self.sources.high_watermark_min = prefix.end;
+        for range in self.damage_in(&prefix).iter().filter(|_| !is_safe) {
+            let survey = self.fetch(offsets_of(range), None)?;
             lost.extend(
                 survey
                     .lost
@@ -305,8 +309,9 @@ impl Round<'_> {
         if is_waiting {
             return Err(Stop::Waiting);
         }
-        // A record can lack its tombstone or marker only if that is old enough to have expired on one of the replicas.
-        let is_safe = oldest_ms > self.now_ms.saturating_sub(self.log.config().delete_retention_ms);
+        if is_safe {
+            self.sources.high_watermark_min = i64::MIN;
+        }
         for (segment, _) in self.log.segments_to_repair() {
             let damaged_ranges = self.damage_in(&segment);
             if is_safe || damaged_ranges.is_empty() || self.has_accepted(&damaged_ranges) {

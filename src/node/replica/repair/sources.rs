@@ -2,7 +2,8 @@
 //!
 //! A leader epoch and an offset identify a batch (KIP-101), so a batch of any replica is accepted if its epoch matches the local
 //! leader epoch cache. That cache can be damaged or incomplete, too. A batch is therefore also accepted if it is committed on an
-//! in-sync replica, at an offset where the local log cannot have diverged, or if the damaged bytes still contain its header.
+//! in-sync replica, at an offset where the local log cannot have diverged, if a later batch of that replica matches, or if the
+//! damaged bytes still contain its header.
 
 use std::fs::File;
 use std::ops::Range;
@@ -13,6 +14,9 @@ use ottla_storage::Log;
 use ottla_storage::batch::{AnyBatch, BatchHeader, HEADER_BYTES};
 use ottla_storage::batch_iter::DamagedRange;
 use ottla_storage::names::FileKind;
+
+/// Maximum number of requests in the search for a batch that both logs have.
+const SHARED_BATCH_FETCHES_MAX: usize = 16;
 
 /// Another replica of the partition.
 #[derive(Clone, Copy, Debug)]
@@ -106,7 +110,27 @@ impl Sources<'_> {
                 Response::Records {
                     records,
                     high_watermark,
-                } => self.check(source, records, high_watermark, &offsets, floor),
+                } => {
+                    let committed_end = if source.is_in_sync {
+                        high_watermark.min(self.consistent_end)
+                    } else {
+                        i64::MIN
+                    };
+                    let shared_end = if offsets.end <= committed_end {
+                        Some(committed_end)
+                    } else {
+                        self.shared_end(source, records.clone())
+                    };
+                    shared_end.map_or(Found::Unavailable, |end| {
+                        self.check(
+                            source,
+                            records,
+                            (high_watermark, end.max(committed_end)),
+                            &offsets,
+                            floor,
+                        )
+                    })
+                }
                 Response::Missing { next_offset } => Found::Missing {
                     next_offset: next_offset.unwrap_or(offsets.start),
                 },
@@ -141,20 +165,45 @@ impl Sources<'_> {
         }
     }
 
-    /// Returns the acceptable batches at the start of a response. Apache Kafka sends damaged batches as they are.
+    /// Returns the offset of a batch of `source` that the local log also has; the two logs are equal before it. Searches only if
+    /// `records` start with an unexpected epoch: recovery may have had to guess where an epoch starts in a damaged range.
+    /// Returns `i64::MIN` without such a batch, and `None` if the replica stops responding.
+    fn shared_end(&mut self, source: Source, mut records: Bytes) -> Option<i64> {
+        let (mut next_offset, mut fetches) = (None, 0..SHARED_BATCH_FETCHES_MAX);
+        loop {
+            while let Some((AnyBatch::Current(batch), _)) = split_valid_batch(&mut records) {
+                if batch.base_offset < self.log.log_end_offset()
+                    && self.log.expected_epoch(batch.base_offset) == batch.leader_epoch
+                {
+                    return Some(batch.base_offset);
+                }
+                next_offset = Some(batch.next_offset());
+            }
+            let offset = next_offset
+                .take()
+                .filter(|offset| *offset < self.log.log_end_offset());
+            match offset
+                .zip(fetches.next())
+                .map(|(offset, _)| (self.fetch)(source.broker_id, offset))
+            {
+                Some(Response::Records { records: next, .. }) => records = next,
+                Some(Response::Missing { next_offset: next }) => next_offset = next,
+                Some(Response::Unavailable) => return None,
+                None => return Some(i64::MIN),
+            }
+        }
+    }
+
+    /// Returns the acceptable batches at the start of a response. Apache Kafka sends damaged batches as they are. Batches
+    /// below `shared_end` belong to the local log, whatever their epoch.
     fn check(
         &self,
         source: Source,
         mut records: Bytes,
-        high_watermark: i64,
+        (high_watermark, shared_end): (i64, i64),
         offsets: &Range<i64>,
         floor: i64,
     ) -> Found {
-        let committed_end = if source.is_in_sync {
-            high_watermark.min(self.consistent_end)
-        } else {
-            i64::MIN
-        };
         let mut copy = Batches {
             next_offset: offsets.start,
             ..Batches::default()
@@ -177,10 +226,13 @@ impl Sources<'_> {
             {
                 break;
             }
-            let is_other_epoch = matches!(batch, AnyBatch::Current(_))
+            // A batch after the range only shows that the range is empty. Its epoch may be one that a follower cannot fetch before this repair.
+            let ends_committed_gap = source.is_in_sync && offsets.end <= first.min(high_watermark);
+            let is_other_epoch = !ends_committed_gap
+                && matches!(batch, AnyBatch::Current(_))
                 && self.log.expected_epoch(first) != batch.leader_epoch();
             if is_other_epoch
-                && batch.next_offset().min(offsets.end) > committed_end
+                && batch.next_offset().min(offsets.end) > shared_end
                 && !has_header(self.log, &bytes, first)
             {
                 // An in-sync replica commits or truncates the batch soon.

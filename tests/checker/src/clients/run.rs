@@ -8,11 +8,12 @@ use kafka_protocol::messages::create_topics_request::{CreatableTopic, CreatableT
 use kafka_protocol::messages::{CreateTopicsRequest, FindCoordinatorRequest, TopicName};
 use kafka_protocol::protocol::{Request, StrBytes};
 use tokio::task::JoinSet;
+use tokio::time::Instant;
 
 use crate::history::{History, Isolation, Outcome};
 
 use super::copier::Copier;
-use super::link::Link;
+use super::link::{Link, is_temporary};
 use super::offset_poller;
 use super::offsets::WITNESS;
 use super::reader::Reader;
@@ -23,7 +24,9 @@ use super::writer;
 
 const WRITERS: usize = 2;
 const CREATE_TIMEOUT_MS: i32 = 10_000;
+const LEADER_NOT_AVAILABLE: i16 = 5;
 const TOPIC_ALREADY_EXISTS: i16 = 36;
+const INVALID_REPLICATION_FACTOR: i16 = 38;
 
 #[derive(Args)]
 pub struct Options {
@@ -133,9 +136,11 @@ async fn prepare(shared: &Shared, topic_config: &[String]) -> Result<()> {
     must(shared, 7, &create, |response| {
         let mut errors = response.topics.iter().map(|it| it.error_code);
         // The topics may already exist, because the broker was killed after creating them and before responding.
-        errors
-            .find(|error| ![0, TOPIC_ALREADY_EXISTS].contains(error))
-            .unwrap_or(0)
+        match errors.find(|error| ![0, TOPIC_ALREADY_EXISTS].contains(error)) {
+            // Too many brokers are fenced at the moment.
+            Some(INVALID_REPLICATION_FACTOR) => LEADER_NOT_AVAILABLE,
+            error => error.unwrap_or(0),
+        }
     })
     .await
     .context("CreateTopics")?;
@@ -158,11 +163,14 @@ async fn must<Q: Request + Clone>(
     request: &Q,
     error_of: fn(&Q::Response) -> i16,
 ) -> Result<()> {
-    let result = Link::new(shared.clone())
-        .ask(&To::AnyBroker, version, request, true, error_of)
-        .await;
-    if result.outcome != Outcome::Ok {
-        bail!("error {}", result.error);
+    let mut link = Link::new(shared.clone());
+    loop {
+        let result = link.ask(&To::AnyBroker, version, request, true, error_of).await;
+        if result.outcome == Outcome::Ok {
+            return Ok(());
+        }
+        if !is_temporary(result.error) || (shared.is_over() && Instant::now() >= shared.last_response_by()) {
+            bail!("error {}", result.error);
+        }
     }
-    Ok(())
 }

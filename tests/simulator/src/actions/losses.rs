@@ -1,13 +1,15 @@
 //! Faults and mistakes that destroy data of one node. They leave out the cases in `docs/developing/repair-limits.md`.
 
 use std::fs;
+use std::io::{Seek as _, SeekFrom, Write as _};
+use std::path::Path;
 
 use anyhow::{Result, ensure};
 use ottla_base::ids::METADATA_TOPIC;
 use tracing::info;
 
 use super::faults::{DURATION_MAX_S, crash_repeatedly};
-use crate::cluster::{Cluster, any, connect, one_in, some, wait_up_to};
+use crate::cluster::{Cluster, any, connect, feature_level, one_in, some, wait_up_to};
 use crate::kernel::{self, Crash, Volume, VolumeId};
 use crate::load::is_compacted;
 use crate::node::{Hold, Node, path};
@@ -99,6 +101,36 @@ pub async fn damaged_files(cluster: &Cluster) -> Result<()> {
         fs::File::open(&path)?.set_modified(modified)?;
     }
     sync(node);
+    Ok(())
+}
+
+/// Damages or removes closed segments of a running broker.
+pub async fn failing_segments(cluster: &Cluster) -> Result<()> {
+    let node = any(cluster.brokers())?;
+    let mut segments = files(&node.log_dirs);
+    segments.retain(|path| path.ends_with(".log") && !path.contains(METADATA_TOPIC));
+    let closed = segments
+        .array_windows()
+        .filter(|[path, next]| Path::new(path).parent() == Path::new(next).parent());
+    let closed = some(closed);
+    ensure!(!closed.is_empty(), "there is no closed segment");
+    sync(node);
+    for [path, _] in closed.into_iter().take(3) {
+        let at = 512 * any(0..fs::metadata(path)?.len() / 512)?;
+        let damage = any(["zeroed sector", "bad sector", "removal"])?;
+        info!("{damage} at byte {at} in {path}");
+        match damage {
+            "zeroed sector" => {
+                let mut file = fs::File::options().write(true).open(path)?;
+                file.seek(SeekFrom::Start(at))?;
+                file.write_all(&[0; 512])?;
+            }
+            "bad sector" => kernel::with(|kernel| kernel.break_sector(path, at as usize))?,
+            _ => fs::remove_file(path)?,
+        }
+    }
+    sync(node);
+    wait_up_to(DURATION_MAX_S).await;
     Ok(())
 }
 
@@ -215,6 +247,10 @@ pub async fn empty_controllers(cluster: &Cluster) -> Result<()> {
     ensure!(
         !cluster.is_disturbed.get(),
         "the other controllers must be running"
+    );
+    ensure!(
+        feature_level("kraft.version").await? == 0,
+        "the quorum has become dynamic"
     );
     let leader = connect().await?.describe_quorum().await?.leader;
     let mut standby = cluster.nodes_where(|node| node.is_controller && node.id != leader);

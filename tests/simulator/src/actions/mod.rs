@@ -38,13 +38,14 @@ pub const FAULTS: &[Action] = actions![faults:
 
 /// Faults and mistakes that destroy data of one node. They start in a healthy cluster, one at a time.
 pub const LOSSES: &[Action] = actions![losses:
-    power_loss, damaged_files, missing_files, missing_partitions, returned_files, empty_volume, old_volume, empty_controllers,
+    power_loss, damaged_files, failing_segments, missing_files, missing_partitions, returned_files, empty_volume, old_volume, empty_controllers,
 ];
 
 /// Requests of an operator, which run at any time.
 pub const OPERATIONS: &[Action] = actions![operations:
     create_topic, grow_topic, delete_topic, trim, reassign, elect, move_between_disks, change_topic_settings, change_min_isr,
-    overwrite_settings, change_features, balance, scrub,
+    overwrite_settings, change_features, balance, scrub, throttle,
+    toggle_remote_copies,
 ];
 
 /// Longer work with its own checks. It starts in a healthy cluster, one at a time, and injects its own faults.

@@ -1,6 +1,6 @@
 //! Requests of an operator.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use anyhow::{Result, ensure};
 use kafka_protocol::messages::AlterConfigsRequest;
@@ -72,13 +72,9 @@ pub async fn trim(cluster: &Cluster) -> Result<()> {
     info!("trimming {partition} to {offset}");
     any(connect()
         .await?
-        .delete_records(&[(partition.clone(), offset)].into())
+        .delete_records(&[(partition, offset)].into())
         .await)?
     .1?;
-    // DeleteRecords does not wait for replicas that are offline, and decision 34 has an exception for remote segments.
-    if cluster.plan.replication_factor == 1 && !cluster.plan.is_tiered {
-        stream.final_trims.borrow_mut().push((partition, offset));
-    }
     Ok(())
 }
 
@@ -223,7 +219,9 @@ pub async fn change_features(cluster: &Cluster) -> Result<()> {
         .into_iter()
         .map(|(name, levels)| (name, *levels.end()))
         .collect();
-    levels.retain(|name, level| name != "kraft.version" && features.finalized.get(name) != Some(level));
+    levels.retain(|name, level| {
+        (name != "kraft.version" || one_in(3)) && features.finalized.get(name) != Some(level)
+    });
     let mut change = FeatureChange::Upgrade;
     if levels.is_empty() {
         ensure!(!cluster.has_loss.get(), "the cluster needs ELR");
@@ -250,6 +248,41 @@ pub async fn request_goal(goal: Goal) -> Result<()> {
 
 pub async fn balance(_: &Cluster) -> Result<()> {
     request_goal(any([Goal::Balance, Goal::BalanceLeaders])?).await
+}
+
+/// Slows down the moves between disks for a while, so that faults can interrupt them.
+pub async fn throttle(cluster: &Cluster) -> Result<()> {
+    let brokers: BTreeSet<_> = cluster.brokers().iter().map(|node| node.id).collect();
+    let moves = async {
+        connect().await?.throttle_log_dirs(brokers.clone(), 2000).await?;
+        move_between_disks(cluster).await?;
+        wait_up_to(70).await;
+        Ok(())
+    };
+    let result = moves.await;
+    must("remove the throttles", async || {
+        Ok(connect().await?.clear_broker_throttles(brokers.clone()).await?)
+    })
+    .await;
+    result
+}
+
+/// Enables tiered storage for a topic, or stops its copies.
+pub async fn toggle_remote_copies(cluster: &Cluster) -> Result<()> {
+    let topic = ConfigResource::new(
+        ResourceKind::Topic,
+        any(cluster.streams.borrow().clone())?.name.as_str(),
+    );
+    let (is_disabled, retention) = any([("true", "-2"), ("false", "1000")])?;
+    let settings = [
+        ("remote.storage.enable", "true"),
+        ("remote.log.copy.disable", is_disabled),
+        ("local.retention.ms", retention),
+        ("local.retention.bytes", retention),
+    ];
+    info!("setting {settings:?} for {}", topic.name);
+    let settings = settings.map(|(key, value)| (key.to_owned(), Some(value.to_owned())));
+    Ok(connect().await?.alter_configs(&topic, &settings, false).await?)
 }
 
 pub async fn scrub(_: &Cluster) -> Result<()> {

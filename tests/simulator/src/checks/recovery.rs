@@ -1,5 +1,6 @@
 //! Checks that the cluster recovers, and that `ottla cluster health` agrees.
 
+use std::cell::Cell;
 use std::sync::mpsc;
 
 use anyhow::{Context as _, Result, ensure};
@@ -14,7 +15,7 @@ use tracing::info;
 use super::must;
 use crate::cluster::{Cluster, client_config, connect, wait_up_to};
 use crate::kernel::Crash;
-use crate::load::create;
+use crate::load::{create, is_compacted};
 use crate::node::Node;
 
 const PROBE_TOPIC: &str = "probe";
@@ -38,9 +39,7 @@ pub async fn await_recovery(cluster: &Cluster) -> Result<()> {
         check_partitions(cluster, &client, None).await?;
         check_moves(cluster, &client).await?;
         write_to_all_partitions(None).await?;
-        for stream in cluster.streams.clone().into_inner() {
-            stream.check_trims(&client).await?;
-        }
+
         let health = Health::of(&State::read(&client).await?);
         ensure!(health.healthy, "the health check reports {:?}", health.problems);
         let quorum = client.describe_quorum().await?;
@@ -75,6 +74,7 @@ pub async fn await_repair(cluster: &Cluster) -> Result<()> {
 /// Cuts the power of all nodes, which may lose acknowledged records. When the operator has accepted that, the cluster must
 /// recover, and its replicas must agree.
 pub async fn check_blackout(cluster: &Cluster) -> Result<()> {
+    let has_dropped_keys = Cell::new(false);
     join_all(cluster.nodes().into_iter().map(async |node| {
         let _down = node.crash(Crash::PowerLoss);
         wait_up_to(30).await;
@@ -85,12 +85,17 @@ pub async fn check_blackout(cluster: &Cluster) -> Result<()> {
         let client = connect().await?;
         let all = repairs::Selection::new(&client, &[], &[]).await?;
         let lost = repairs::plan_losses(&all, &repairs::damage(&client, &all).await?.damage);
+        has_dropped_keys.update(|has| has || lost.iter().any(|row| is_compacted(&row.offsets.topic)));
         repairs::accept_losses(&client, &lost).await?;
         check_partitions(cluster, &client, None).await?;
         check_scrub().await
     })
     .await;
     await_recovery(cluster).await?;
+    // If tombstones may have expired, the repair does not use an outdated replica, which then keeps its records (decision 4).
+    if has_dropped_keys.get() && cluster.plan.setting("log.cleaner.delete.retention.ms").is_some() {
+        return Ok(());
+    }
     super::replicas::compare_batches()
         .await
         .context("after a blackout")

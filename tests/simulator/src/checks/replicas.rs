@@ -9,6 +9,8 @@ use ottla_base::TopicPartition;
 use ottla_client::{Client, ConsumerSettings, Isolation, OffsetSpec, Topic, TransactionOutcome};
 use ottla_client_operations::replica_comparison::compare;
 
+use ottla_storage::batch::AnyBatch;
+
 use super::{must, recovery};
 use crate::cluster::{any, client_config, connect};
 use crate::load::is_compacted;
@@ -19,8 +21,10 @@ const FETCH_MAX: Duration = Duration::from_secs(30);
 pub struct Content {
     pub partition: TopicPartition,
     pub broker: i32,
-    /// The log start offset of the leader.
+    /// The highest log start offset of all replicas. They can differ after a crash that follows DeleteRecords.
     pub start: i64,
+    /// Producer ids by offset.
+    pub producers: BTreeMap<i64, i64>,
     /// Keys and values by offset.
     pub records: BTreeMap<i64, (Option<Bytes>, Option<Bytes>)>,
 }
@@ -42,16 +46,22 @@ pub async fn read_topic(name: &str) -> Vec<Content> {
         let (client, mut contents) = (connect().await?, Vec::new());
         let topic = client.topic(name).await?;
         for (partition, state) in topic.named_partitions() {
-            let (start, end) = (
-                offset(&client, &partition, OffsetSpec::Earliest).await?,
-                offset(&client, &partition, OffsetSpec::Latest).await?,
-            );
+            let mut start = offset(&client, &partition, OffsetSpec::Earliest).await?;
+            for &broker in &state.replicas {
+                start = start.max(
+                    client
+                        .replica_offset(broker, &partition, OffsetSpec::Earliest)
+                        .await?,
+                );
+            }
+            let end = offset(&client, &partition, OffsetSpec::Latest).await?;
             for &broker in &state.replicas {
                 let content = contents.push_mut(Content {
                     partition: partition.clone(),
                     broker,
                     start,
                     records: BTreeMap::new(),
+                    producers: BTreeMap::new(),
                 });
                 read(&client, &topic, content, end)
                     .await
@@ -63,7 +73,7 @@ pub async fn read_topic(name: &str) -> Vec<Content> {
     .await
 }
 
-pub async fn offset(client: &Client, partition: &TopicPartition, spec: OffsetSpec) -> Result<i64> {
+async fn offset(client: &Client, partition: &TopicPartition, spec: OffsetSpec) -> Result<i64> {
     let found = client
         .lookup_offsets(&[(partition.clone(), spec)].into(), Isolation::ReadUncommitted)
         .await;
@@ -100,6 +110,9 @@ async fn read(client: &Client, topic: &Topic, content: &mut Content, end: i64) -
             for record in batch.records(usize::MAX >> 1)? {
                 let record = record?;
                 if (next..end).contains(&record.offset) {
+                    if let AnyBatch::Current(header) = batch.header {
+                        content.producers.insert(record.offset, header.producer_id);
+                    }
                     content.records.insert(record.offset, (record.key, record.value));
                 }
             }

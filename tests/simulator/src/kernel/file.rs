@@ -32,6 +32,8 @@ pub struct File {
     dirty_from: Option<usize>,
     /// Whether a read needs no disk access.
     pub is_cached: bool,
+    /// Position of a byte that cannot be read.
+    pub bad_sector: Option<usize>,
     /// Read-only maps from the start of the file. Each is a copy that receives all writes.
     pub(super) maps: Vec<MmapMut>,
 }
@@ -74,6 +76,7 @@ impl File {
     }
 
     pub fn set_len(&mut self, len: usize) {
+        self.bad_sector.take_if(|position| *position >= len);
         self.mark_dirty(len);
         for map in &mut self.maps {
             let end = self.current.written.len().min(map.len());

@@ -260,10 +260,14 @@ impl Kernel {
         } = self.file(fd)?;
         let len = self.volumes[volume].update(inode, |inode| {
             inode.file.is_cached = true;
-            if inode.is_directory {
-                Err(Errno::EISDIR)
-            } else {
-                Ok(inode.file.read(position.unwrap_or(current), buffer))
+            let (start, len) = (position.unwrap_or(current), buffer.len());
+            let readable = inode.file.bad_sector.and_then(|bad| bad.checked_sub(start));
+            match readable {
+                _ if inode.is_directory => Err(Errno::EISDIR),
+                Some(0) => Err(Errno::EIO),
+                _ => Ok(inode
+                    .file
+                    .read(start, &mut buffer[..readable.unwrap_or(len).min(len)])),
             }
         })?;
         if position.is_none() {
@@ -328,6 +332,14 @@ impl Kernel {
     pub fn set_modified(&mut self, location: &Location<'_>, time: Duration) -> Result<()> {
         let id = self.find(location)?;
         self.volumes[location.volume].update(id, |inode| inode.modified = time);
+        Ok(())
+    }
+
+    /// Makes a byte of a file unreadable.
+    pub fn break_sector(&mut self, path: &str, position: usize) -> Result<()> {
+        let location = self.locate(0, path)?;
+        let id = self.find(&location)?;
+        self.volumes[location.volume].update(id, |inode| inode.file.bad_sector = Some(position));
         Ok(())
     }
 

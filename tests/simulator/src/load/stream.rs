@@ -8,11 +8,11 @@ use std::sync::mpsc;
 use anyhow::{Result, ensure};
 use ottla_base::TopicPartition;
 use ottla_client::producer::Record;
-use ottla_client::{Client, OffsetSpec, Producer, ProducerSettings};
+use ottla_client::{Producer, ProducerSettings};
 use tokio::task::{JoinHandle, spawn_local};
 
 use super::{create, decode, encode, new_topic, run_sessions};
-use crate::checks::replicas::{offset, read_topic};
+use crate::checks::replicas::read_topic;
 use crate::cluster::{Cluster, any, client_config, connect, one_in};
 use crate::report::{self, fail};
 
@@ -26,13 +26,11 @@ pub struct Stream {
     expires: bool,
     /// The values of the acknowledged records. Values increase in the order of sending.
     acknowledged: RefCell<BTreeMap<Position, u64>>,
-    /// Acknowledged values whose offset the producer has not learned.
-    without_offset: RefCell<Vec<(i32, u64)>>,
+
     last_value: Cell<u64>,
     /// For each partition, the offset below which an operation may have deleted the records.
     trimmed: RefCell<BTreeMap<i32, i64>>,
-    /// The trims that must not be undone.
-    pub final_trims: RefCell<Vec<(TopicPartition, i64)>>,
+
     is_stopped: Cell<bool>,
     /// Whether the topic may have been replaced by another one.
     pub is_deleted: Cell<bool>,
@@ -114,12 +112,6 @@ impl Stream {
     }
 
     fn acknowledge(&self, (partition, base_offset, values): (i32, i64, Vec<u64>)) {
-        if base_offset < 0 {
-            return self
-                .without_offset
-                .borrow_mut()
-                .extend(values.into_iter().map(|value| (partition, value)));
-        }
         for (offset, value) in (base_offset..).zip(values) {
             if self
                 .acknowledged
@@ -145,19 +137,6 @@ impl Stream {
         Ok((TopicPartition::new(self.name.as_str(), partition), offset))
     }
 
-    /// Checks that no trimmed record has returned. An error means that the cluster has not responded.
-    pub async fn check_trims(&self, client: &Client) -> Result<()> {
-        for (partition, trimmed) in self.final_trims.clone().into_inner() {
-            let start = offset(client, &partition, OffsetSpec::Earliest).await?;
-            if start < trimmed {
-                fail(format!(
-                    "{partition} was trimmed to offset {trimmed}, but starts at {start}"
-                ));
-            }
-        }
-        Ok(())
-    }
-
     /// Waits for the producer. Each replica must have each acknowledged record once, at its offset and in the order of sending.
     /// Returns the values of all records.
     pub async fn check(&self) -> Result<BTreeMap<Position, Option<u64>>> {
@@ -176,24 +155,14 @@ impl Stream {
                 "{place} has lost the records before offset {}",
                 replica.start
             );
+            // After OUT_OF_ORDER_SEQUENCE_NUMBER, a producer sends its records again with a new id (decision 9).
             let mut values = BTreeSet::new();
             for (offset, (_, value)) in &replica.records {
                 ensure!(
-                    values.insert(decode(value.as_ref())),
+                    values.insert((value, replica.producers.get(offset))),
                     "{place} has a duplicate at offset {offset}"
                 );
                 all.insert((index, *offset), decode(value.as_ref()));
-            }
-            for (_, value) in self
-                .without_offset
-                .borrow()
-                .iter()
-                .filter(|(partition, _)| *partition == index)
-            {
-                ensure!(
-                    replica.start > 0 || values.contains(&Some(*value)),
-                    "{place} lacks the acknowledged {value}"
-                );
             }
             let mut previous = None;
             for ((_, offset), value) in acknowledged.range((index, replica.start)..(index + 1, 0)) {

@@ -190,6 +190,35 @@ fn a_crash_while_a_replacement_is_cancelled_keeps_the_old_indexes() {
 }
 
 #[test]
+fn a_second_crash_does_not_complete_a_cancelled_replacement() {
+    for n in 0..10 {
+        let bench = Bench::new(compacted());
+        fill(&bench);
+        bench.log.flush().unwrap();
+        let file = |suffix| bench.file(&format!("{:020}.{suffix}", 0));
+        let (before, known) = (
+            std::fs::read(file("txnindex")).unwrap(),
+            synced_to(bench.log.recovery_point()),
+        );
+        let leftovers = [
+            "log.cleaned",
+            "txnindex.swap",
+            "checkpoint.part",
+            "checkpoint.deleted",
+        ]
+        .map(file);
+        leftovers
+            .iter()
+            .for_each(|path| std::fs::write(path, []).unwrap());
+        let disk = crate::disk::Disk::with_faults(bench.dir.path(), FailFrom::crash_after(n));
+        drop(crate::tests::try_open(disk, &bench.config, known));
+        open(bench.dir.path(), &bench.config, known);
+        assert_eq!(std::fs::read(file("txnindex")).unwrap(), before, "fault {n}");
+        assert!(!leftovers.iter().any(|path| path.exists()), "fault {n}");
+    }
+}
+
+#[test]
 fn compaction_syncs_the_new_values_before_it_removes_the_old_ones() {
     let bench = Bench::new(compacted());
     fill(&bench);

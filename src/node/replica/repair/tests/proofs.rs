@@ -409,3 +409,68 @@ fn a_long_search_continues_in_the_next_round_and_reports_no_loss_before_its_end(
         assert_eq!(pair.lost(), lost);
     }
 }
+
+/// Returns what a follower outside the ISR takes for `offsets` from a replica with these batches, each with its offset and epoch.
+fn accepted_from(log: &Log, is_in_sync: bool, batches: &[(i64, i32)], offsets: Range<i64>) -> Option<usize> {
+    let mut fetch = |_, from| {
+        let batch = batches.iter().find(|(offset, _)| *offset >= from);
+        Response::Records {
+            records: batch
+                .map(|(offset, epoch)| in_epoch(*offset, *epoch))
+                .unwrap_or_default(),
+            high_watermark: 100,
+        }
+    };
+    let mut sources = Sources {
+        log,
+        replicas: vec![Source {
+            broker_id: 1,
+            is_in_sync,
+        }],
+        consistent_end: i64::MIN,
+        high_watermark_min: i64::MIN,
+        fetch: &mut fetch,
+    };
+    match sources.find(offsets, 0, sources::Local::Damaged) {
+        sources::Found::Batches(copy) => Some(copy.batches.len()),
+        _ => None,
+    }
+}
+
+fn in_epoch(base_offset: i64, leader_epoch: i32) -> Bytes {
+    let mut builder = BatchBuilder::new(BatchOptions {
+        base_offset,
+        leader_epoch,
+        ..BatchOptions::default()
+    });
+    builder.append(1_000_000, Some(b"key"), None, &[]);
+    builder.build()
+}
+
+#[test]
+fn a_shared_later_batch_proves_a_batch_with_an_unexpected_epoch() {
+    let pair = Pair::new("delete");
+    for (offset, epoch) in [(0, 4), (1, 5), (2, 5)] {
+        pair.log(0)
+            .append_as_follower(&in_epoch(offset, epoch), 5, 0)
+            .unwrap();
+    }
+    for is_in_sync in [false, true] {
+        assert_eq!(
+            accepted_from(&pair.log(0), is_in_sync, &[(1, 4), (2, 5)], 1..2),
+            Some(1)
+        );
+        assert_eq!(
+            accepted_from(&pair.log(0), is_in_sync, &[(1, 4), (2, 4)], 1..2),
+            None
+        );
+    }
+}
+
+#[test]
+fn a_batch_of_a_later_epoch_proves_that_the_leader_has_compacted_a_range() {
+    let pair = Pair::new("compact");
+    pair.append(0, 0..5);
+    assert_eq!(accepted_from(&pair.log(0), true, &[(9, 7)], 3..5), Some(0));
+    assert_eq!(accepted_from(&pair.log(0), false, &[(9, 7)], 3..5), None);
+}
