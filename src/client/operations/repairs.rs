@@ -1,5 +1,6 @@
 //! Scrubs and damaged records on the brokers of a cluster.
 
+use std::cmp::Reverse;
 use std::collections::BTreeSet;
 use std::time::Duration;
 
@@ -259,7 +260,13 @@ pub fn plan_losses(selection: &Selection, damage: &[DamageRow]) -> Vec<DamageRow
         .iter()
         .filter(|row| row.state == DamageState::Lost)
         .collect();
-    lost.sort_by_key(|row| !is_leader(row));
+    // A broker can report a range together with a part of it that is already accepted.
+    lost.sort_by_key(|row| {
+        (
+            !is_leader(row),
+            Reverse(row.offsets.last_offset.abs_diff(row.offsets.first_offset)),
+        )
+    });
     let mut planned: Vec<DamageRow> = Vec::new();
     for row in lost {
         if !planned.iter().any(|other| overlap(&other.offsets, &row.offsets)) {
@@ -330,4 +337,38 @@ fn overlap(a: &Offsets, b: &Offsets) -> bool {
     (&a.topic, a.partition) == (&b.topic, b.partition)
         && a.first_offset <= b.last_offset
         && b.first_offset <= a.last_offset
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn lost(first_offset: i64, last_offset: i64) -> DamageRow {
+        DamageRow {
+            offsets: Offsets {
+                topic: "t".to_owned(),
+                partition: 0,
+                first_offset,
+                last_offset,
+            },
+            broker: 1,
+            state: DamageState::Lost,
+        }
+    }
+
+    #[test]
+    fn a_loss_that_has_grown_needs_another_confirmation() {
+        let rows = [lost(10, 11), lost(8, 11)];
+        let found = |row: &DamageRow| Damage {
+            offsets: row.offsets.clone(),
+            state: row.state,
+        };
+        assert!(!is_further_loss(&found(&rows[0]), &rows[0], &rows[..1]));
+        assert!(is_further_loss(&found(&rows[1]), &rows[0], &rows[..1]));
+        let selection = Selection {
+            topics: Vec::new(),
+            brokers: vec![1],
+        };
+        assert!(plan_losses(&selection, &rows) == rows[1..]);
+    }
 }

@@ -141,11 +141,21 @@ impl LogDirs {
             Identified::Stray(topic_id) => return rename_stray(dir, partition, path, topic_id),
         };
         let identity = dir.log_identity(partition, topic_id);
-        let partition_dir = PartitionDir::new(Arc::clone(dir.disk()), path);
+        // The process may have crashed before it synced a new directory. A power failure could then still lose it.
+        let may_be_new = !known.clean_shutdown && known.recovery_point == 0;
+        let open = if may_be_new {
+            PartitionDir::new_unsynced
+        } else {
+            PartitionDir::new
+        };
+        let partition_dir = open(Arc::clone(dir.disk()), path);
         let config = (options.config_of)(partition);
         let log = self.open_log(partition_dir, identity, config, known, options.now_ms)?;
         if let Some(other) = self.register_log(&log) {
             return Err(in_two_directories(partition, &other.path(), path));
+        }
+        if may_be_new {
+            self.deferred_io.sync_dir_later(&log);
         }
         // The process has crashed after a truncation, or a power failure has removed records.
         let highest = known.recovery_point.max(known.high_watermark);

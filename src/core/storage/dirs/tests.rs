@@ -90,6 +90,17 @@ fn the_files_of_a_deleted_log_are_closed_although_it_is_still_referenced() {
 }
 
 #[test]
+fn a_new_directory_is_synced_after_a_crash() {
+    let node = Node::new(1);
+    create(&node.start(), 0);
+    let dirs = node.start();
+    let log = &dirs.logs()[0];
+    assert!(!log.partition_dir().is_synced());
+    dirs.deferred_io().run_syncs(log.disk());
+    assert!(log.partition_dir().is_synced());
+}
+
+#[test]
 fn the_quarantine_is_listed_after_a_restart() {
     let node = Node::new(1);
     let dirs = node.start();

@@ -85,6 +85,10 @@ impl ReplicaManager {
                 Ok(()) => {
                     tracing::info!(partition = %partition.name(), "replica can write again");
                     partition.unwritable.0.store(false, Ordering::Release);
+                    // A coordinator may append nothing more until the records of a failed sync are committed.
+                    if log.config().flush_messages < i64::MAX {
+                        partition.sync();
+                    }
                     self.cluster.writability_changed.notify_one();
                 }
                 Err(error) if error.is_transient() => drop(exhausted_dirs.insert(log.dir_id())),

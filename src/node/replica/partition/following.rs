@@ -10,7 +10,7 @@
 use std::sync::Arc;
 
 use bytes::Bytes;
-use ottla_storage::batch::AnyBatch;
+use ottla_storage::batch::{AnyBatch, BatchHeader};
 use ottla_storage::{AppendError, AppendInfo, Blocking, Log, LogPrefix, StorageError};
 
 use super::{NO_EPOCH, Partition, Role};
@@ -101,6 +101,10 @@ impl Partition {
                 if position.offset < log.log_end_offset() && AnyBatch::parse(&data.records).is_ok_and(is_usable) {
                     tracing::warn!(partition = %self.name, offset = position.offset, "replacing a batch with a damaged leader epoch");
                     log.truncate_to(position.offset)?;
+                }
+                if let Some(offset) = start_of_dropped_range(position, data) {
+                    tracing::warn!(partition = %self.name, offset, "log ends in a range that the leader has dropped as lost; truncating");
+                    return Ok(log.truncate_to(offset).map(|()| None)?);
                 }
                 appended = Some(append(log, data, position.leader_epoch, now_ms)?);
                 let offsets = position.offset..log.log_end_offset();
@@ -196,9 +200,11 @@ impl Partition {
     }
 
     /// Whether the append at `position` may sync files, so that it must not run on a runtime thread.
-    pub(crate) fn append_may_sync(&self, position: &FetchPosition) -> bool {
+    pub(crate) fn append_may_sync(&self, position: &FetchPosition, data: &LeaderData) -> bool {
         let log = self.log.load();
-        log.has_outdated_checkpoints() || position.offset < log.log_end_offset()
+        log.has_outdated_checkpoints()
+            || position.offset < log.log_end_offset()
+            || start_of_dropped_range(position, data).is_some()
     }
 
     /// Whether the response contains records or new offsets.
@@ -237,6 +243,20 @@ fn append(log: &Log, data: &LeaderData, leader_epoch: i32, now_ms: i64) -> Resul
     } else {
         Err(ReplicaError::NothingUsable)
     }
+}
+
+/// Returns the first offset of the empty batch with which the leader has replaced lost records, if the follower's log ends inside it.
+fn start_of_dropped_range(position: &FetchPosition, data: &LeaderData) -> Option<i64> {
+    let base_offset = i64::from_be_bytes(*data.records.first_chunk()?);
+    if base_offset >= position.offset
+        || position.offset <= position.log_start_offset.max(data.log_start_offset)
+    {
+        return None;
+    }
+    let first = BatchHeader::parse(&data.records).ok()?;
+    let is_dropped = first.record_count == 0 && first.last_offset() >= position.offset;
+    (is_dropped && AnyBatch::Current(first).crc_is_valid(data.records.get(..first.size_bytes())?))
+        .then_some(base_offset)
 }
 
 fn reaches(records: &[u8], offset: i64) -> bool {

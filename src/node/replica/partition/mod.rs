@@ -383,7 +383,7 @@ impl Partition {
                 return Ok(());
             }
             // The append is still not on disk. Either this node is no longer the leader and the records may have been
-            // truncated, or the sync has failed and the log directory is offline.
+            // truncated, or the sync has failed.
             partition.read_role().leadership()?;
             Err(ReplicaError::Offline)
         }
@@ -393,15 +393,21 @@ impl Partition {
     /// Blocks.
     pub(super) fn sync_round(&self) -> bool {
         self.commits.start_round();
-        let log = self.log();
-        if let Err(error) = log.flush() {
+        self.sync();
+        self.commits.end()
+    }
+
+    /// Syncs the log and raises the high watermark. Blocks.
+    pub(crate) fn sync(&self) {
+        if let Err(error) = self.log().flush() {
             tracing::error!(partition = %self.name, %error, "fsync failed; durable writes are not acknowledged");
+            // A sync also writes files, so it can fail on a full disk.
+            self.record_failed_write(&error.into());
         }
         if let Role::Leader(leadership) = &*self.role.read() {
             self.raise_high_watermark(leadership);
         }
         self.waiters.wake();
-        self.commits.end()
     }
 
     /// Raises the high watermark after a configuration change. A new `min.insync.replicas` may permit this, and there

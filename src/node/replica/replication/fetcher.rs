@@ -423,8 +423,9 @@ impl Fetcher {
     async fn append(&self, fetch: &RequestedPartition, data: LeaderData) -> Result<(), ReplicaError> {
         let (partition, position) = (&fetch.partition, fetch.position);
         let (replica, now_ms) = (partition.clone(), self.cluster.wall_ms());
+        let may_sync = partition.append_may_sync(&position, &data);
         let append = move || replica.append_fetched(&position, &data, now_ms);
-        let taken = if partition.append_may_sync(&position) {
+        let taken = if may_sync {
             SubmittedJob::Queued(partition.queue(append))
         } else {
             partition.run_in_dir_queue(append)

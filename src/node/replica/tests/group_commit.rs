@@ -131,6 +131,32 @@ fn append(partition: &Partition) -> AppendInfo {
 }
 
 #[tokio::test]
+async fn a_sync_that_lacked_resources_is_repeated() {
+    struct Exhausted(Mutex<bool>);
+    impl Faults for Exhausted {
+        fn before(&self, op: DiskOp, _: &Path) -> io::Result<()> {
+            if op == DiskOp::Create && *self.0.lock() {
+                Err(io::ErrorKind::StorageFull.into())
+            } else {
+                Ok(())
+            }
+        }
+    }
+    let disk = Arc::new(Exhausted(Mutex::new(false)));
+    let mut node = TestNode::on(1, |path| Disk::with_faults(path, disk.clone()));
+    node.create_topic("t", TOPIC_ID, vec![partition(&[NODE_ID], &[NODE_ID])]);
+    node.set_config("t", "flush.messages", "1");
+    let led = node.partition(0);
+    let info = append(&led);
+    *disk.0.lock() = true;
+    led.sync_if_required(&info).await.unwrap_err();
+    assert!(led.is_unwritable());
+    *disk.0.lock() = false;
+    node.manager.check_unwritable();
+    assert_eq!(led.log().high_watermark(), 1);
+}
+
+#[tokio::test]
 async fn appends_during_a_sync_share_the_next_one() {
     let (node, gate) = &node(1);
     let led = node.partition(0);

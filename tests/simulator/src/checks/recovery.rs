@@ -13,7 +13,7 @@ use ottla_client_operations::repairs;
 use tracing::info;
 
 use super::must;
-use crate::cluster::{Cluster, client_config, connect, wait_up_to};
+use crate::cluster::{Cluster, client_config, connect, feature_level, wait_up_to};
 use crate::kernel::Crash;
 use crate::load::{create, is_compacted};
 use crate::node::Node;
@@ -92,11 +92,11 @@ pub async fn check_blackout(cluster: &Cluster) -> Result<()> {
     })
     .await;
     await_recovery(cluster).await?;
-    // If tombstones may have expired, the repair does not use an outdated replica, which then keeps its records (decision 4).
-    if has_dropped_keys.get() && cluster.plan.setting("log.cleaner.delete.retention.ms").is_some() {
-        return Ok(());
-    }
-    super::replicas::compare_batches()
+    // Compacted replicas can differ if the repair could not use an outdated one (decision 4), or after an election without ELR.
+    let may_differ = (has_dropped_keys.get()
+        && cluster.plan.setting("log.cleaner.delete.retention.ms").is_some())
+        || feature_level("eligible.leader.replicas.version").await? == 0;
+    super::replicas::compare_batches(|topic| !(may_differ && is_compacted(topic)))
         .await
         .context("after a blackout")
 }

@@ -144,13 +144,15 @@ pub async fn check_all() -> Result<()> {
             }
         }
     }
-    compare_batches().await
+    compare_batches(|_| true).await
 }
 
 /// Checks that `ottla scrub --compare` finds nothing.
-pub async fn compare_batches() -> Result<()> {
+pub async fn compare_batches(includes: impl Fn(&str) -> bool) -> Result<()> {
     let client = connect().await?;
-    let comparison = compare(&client, &client.all_topics().await?).await?;
+    let mut topics = client.all_topics().await?;
+    topics.retain(|topic| includes(&topic.name));
+    let comparison = compare(&client, &topics).await?;
     ensure!(
         comparison.differences.is_empty(),
         "replicas differ: {}",

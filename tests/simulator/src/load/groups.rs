@@ -1,4 +1,4 @@
-//! Groups of each protocol, whose members come, go and crash. Each group must receive all records of a topic.
+//! Groups of each protocol, whose members come and go. Each group must receive all records of a topic.
 
 use std::cell::{Cell, RefCell};
 use std::collections::{BTreeMap, BTreeSet};
@@ -63,7 +63,7 @@ pub async fn run(cluster: &'static Cluster, has_consumer_groups: bool, has_share
             group.name,
             || !is_done.get(),
             async || {
-                let end = Instant::now() + Duration::from_secs(fastrand::u64(5..60));
+                let end = Instant::now() + Duration::from_secs(any([5, 20, 60, 200])?);
                 if group.name == SHARE {
                     group.share(end).await
                 } else {

@@ -474,3 +474,49 @@ fn a_batch_of_a_later_epoch_proves_that_the_leader_has_compacted_a_range() {
     assert_eq!(accepted_from(&pair.log(0), true, &[(9, 7)], 3..5), Some(0));
     assert_eq!(accepted_from(&pair.log(0), false, &[(9, 7)], 3..5), None);
 }
+
+#[test]
+fn a_follower_whose_log_ends_inside_a_dropped_range_continues() {
+    let pair = Pair::new("compact");
+    pair.append(0, 0..4);
+    let (follower, options) = (
+        pair.0[0].partition(0),
+        BatchOptions {
+            base_offset: 2,
+            leader_epoch: 0,
+            ..BatchOptions::default()
+        },
+    );
+    let data = crate::LeaderData {
+        high_watermark: 8,
+        log_start_offset: 0,
+        records: BatchBuilder::empty(options, 5),
+    };
+    for end in [2, 8] {
+        follower
+            .append_fetched(&follower.fetch_position(9).unwrap(), &data, 0)
+            .unwrap();
+        assert_eq!(pair.log(0).log_end_offset(), end);
+    }
+}
+
+#[test]
+fn a_lagging_replica_is_a_source_if_no_tombstone_can_have_expired() {
+    let (pair, size) = (Pair::new("compact"), keyed(0, [0]).len());
+    pair.append(0, 0..15);
+    // The other replica has compacted offset 2.
+    pair.append(1, [0, 1, 3, 4]);
+    pair.damage(0, size..3 * size);
+    let state = image::Partition::from(&partition(&[0, 1], &[0]));
+    pair.0[0].partition(0).repair_round(&state, &mut |_, offset| {
+        let read = read(
+            &pair.log(1),
+            &ReadOptions::new(offset, 1 << 20, ReadBound::LogEnd),
+        );
+        Response::Records {
+            records: read.map(|(records, _)| records).unwrap_or_default(),
+            high_watermark: 5,
+        }
+    });
+    assert_eq!(pair.0[0].partition(0).damage(), []);
+}
