@@ -64,6 +64,17 @@ test *arguments:
 test-other-members:
     cargo test --lib --bins -p ottla-checker -p ottla-bench-driver -p ottla -p ottla-test-features
 
+# Run simulated clusters until Ctrl-C, or repeat one seed with its logs. `--help` lists the options.
+simulate *arguments:
+    cargo run --profile simulation -p ottla-simulator --example simulator -- "$@"
+
+# Run the seeds of CI with the debug build. They are fixed, so that the result depends only on the change.
+simulate-ci:
+    cargo run --example simulator -- --from 10 --seeds 10
+
+# Run new seeds for four hours, and check that others repeat exactly.
+simulate-nightly: (simulate "--minutes" "240") (simulate "--twice" "--minutes" "30")
+
 # Run the Rust tests for ARM64 under emulation. Needs the Debian packages g++-aarch64-linux-gnu, qemu-user-static and binfmt-support.
 test-arm64 *arguments:
     rustup target add aarch64-unknown-linux-gnu
@@ -160,4 +171,4 @@ publish path:
     packaging/publish "$1"
 
 # Run everything except the audit. This takes hours and needs root.
-full: check test test-other-members count compat-full upstream containers bench-smoke fuzz
+full: check test test-other-members simulate-nightly count compat-full upstream containers bench-smoke fuzz

@@ -317,9 +317,16 @@ fn comments_use_plain_english() {
 #[test]
 fn deliberate_bugs_match_the_source() {
     let root = Path::new(env!("CARGO_MANIFEST_DIR"));
-    let list = "compat/protocol/deliberate_bugs.json";
-    let text = fs::read_to_string(root.join(list)).expect(list);
-    let bugs: Vec<serde_json::Value> = serde_json::from_str(&text).expect(list);
+    let lists = [
+        "compat/protocol/deliberate_bugs.json",
+        "tests/simulator/reverted_fixes.json",
+    ];
+    let bugs = lists
+        .map(|list| {
+            let text = fs::read_to_string(root.join(list)).expect(list);
+            serde_json::from_str::<Vec<serde_json::Value>>(&text).expect(list)
+        })
+        .concat();
     let mut offences = Vec::new();
     for bug in &bugs {
         let [name, file, text] = ["name", "file", "text"].map(|key| bug[key].as_str().expect(key));
@@ -329,7 +336,10 @@ fn deliberate_bugs_match_the_source() {
         }
     }
     report(
-        "compat/protocol/deliberate_bugs.json: each text must occur exactly once in its file.",
+        &format!(
+            "{}: each text must occur exactly once in its file.",
+            lists.join(", ")
+        ),
         &offences,
     );
 }

@@ -21,7 +21,7 @@ jobs:
     strategy:
       fail-fast: false
       matrix:
-        recipe: [check, test test-other-members]
+        recipe: [check, test test-other-members simulate-ci]
     runs-on: ubuntu-24.04
     timeout-minutes: 60
     steps:

@@ -15,9 +15,12 @@ mod node;
 mod plan;
 mod report;
 mod scenario;
+#[cfg(test)]
+mod tests;
 
 use std::path::PathBuf;
 use std::process::ExitCode;
+use std::time::Duration;
 
 use clap::Parser;
 use tracing_subscriber::filter::Targets;
@@ -49,16 +52,20 @@ fn main() -> anyhow::Result<ExitCode> {
     let Some(seed) = options.seed else {
         return options.campaign.run();
     };
-    let until = options
-        .until
-        .map(std::time::Duration::try_from_secs_f64)
-        .transpose()?;
-    c_library::stay_on_core(options.job);
-    report::start(report::Output {
+    let until = options.until.map(Duration::try_from_secs_f64).transpose()?;
+    let output = report::Output {
         seed,
         log: options.job.is_none().then_some(options.log),
         dump: options.dump,
-    });
+    };
+    simulate(output, until, options.job)
+}
+
+/// Runs one seed, and ends the process.
+fn simulate(output: report::Output, until: Option<Duration>, core: Option<usize>) -> ! {
+    let seed = output.seed;
+    c_library::stay_on_core(core);
+    report::start(output);
     let result = scenario::run(seed, until);
     report::finish(result.err().map(|finding| format!("{finding:#}")))
 }

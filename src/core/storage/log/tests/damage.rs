@@ -97,6 +97,7 @@ fn empty_segments_after_a_lost_end_are_removed() {
         (bench.log.damaged_ranges().len(), bench.log.log_end_offset()),
         (0, before + 2)
     );
+    assert!(!bench.file(&format!("{last:020}.log.deleted")).exists());
     assert_eq!(bench.append(99, &["x"]).first_offset, before + 2);
 }
 
