@@ -21,6 +21,9 @@ impl Broker {
         self.node.share_persister.local.close();
         self.node.groups.close();
         self.node.controller.stop().await;
+        if let Some(manager) = self.metadata_log_manager {
+            manager.stop().await;
+        }
         let thread = self.metadata_thread;
         if !matches!(spawn_blocking(|| thread.join()).await, Ok(Ok(()))) {
             error!("metadata log thread panicked");

@@ -102,7 +102,7 @@ impl Tier {
         }
         // A file system can be unmounted at any time, so each copy is preceded by a check.
         if !progress.is_store_verified || next.is_some() {
-            self.verify_store(partition).await?;
+            self.verify_store(partition, next.is_some()).await?;
             progress.is_store_verified = true;
         }
         // A store that denies deletions must not stop the copies.
@@ -185,7 +185,7 @@ impl Tier {
 
     /// Fails if the newest segments are all missing, as they are with a wrong bucket or prefix. Copies would then be unreadable for the other
     /// brokers, and deletions would leave the objects behind.
-    async fn verify_store(&self, partition: &Partition) -> Result<()> {
+    async fn verify_store(&self, partition: &Partition, will_copy: bool) -> Result<()> {
         self.store.check_root().await?;
         let (id, log_start) = (partition.id(), partition.log().log_start_offset());
         let newest: Vec<_> = self.metadata.with(id, |segments| {
@@ -195,7 +195,12 @@ impl Tier {
                 .collect()
         });
         if newest.is_empty() && self.store.is_empty_directory().await? {
-            return self.verify_empty_directory().await;
+            self.verify_empty_directory().await?;
+            if will_copy {
+                // If the first copy fails, its deletion must not wait for a mount.
+                self.store.mark_mounted().await;
+            }
+            return Ok(());
         }
         let mut missing = None;
         for segment in newest {

@@ -43,7 +43,7 @@ const MANIFEST_BYTES_MAX: u64 = 16 << 20;
 const INDEX_BYTES_MAX: u32 = 256 << 20;
 /// Smaller uploads do not wait for the parts of other segments.
 const LINK_BYTES_MIN: u64 = 1 << 20;
-/// An empty directory in the root of a file system, which shows that it is mounted after its last object is deleted.
+/// An empty directory in the root of a file system, which shows that it is mounted while it has no objects.
 const MOUNT_SENTINEL: &str = "ottla-mounted";
 /// Each request to a file system occupies a thread of the blocking pool, which the logs also need.
 const FILE_REQUESTS_MAX: usize = 32;
@@ -149,19 +149,23 @@ impl RemoteStore {
     /// Fails if the directory of a file system is missing or empty. Deletions would then succeed, although the file system that has the
     /// objects may not be mounted.
     pub(crate) async fn prepare_deletions(&self) -> Result<()> {
-        let Backend::FileSystem { root, .. } = &self.settings.backend else {
-            return Ok(());
-        };
         if self.is_empty_directory().await? {
             return Err(TierError::Local(format!(
                 "{self} is empty, but the metadata lists segments. Mount the file system that all brokers share. If the objects are lost, create any file in the directory"
             )));
         }
-        // Deletions must also work on a full file system, so an error is ignored.
-        let _ = self
-            .on_file_system(0, tokio::fs::create_dir(root.join(MOUNT_SENTINEL)))
-            .await;
+        self.mark_mounted().await;
         Ok(())
+    }
+
+    /// Keeps the directory of a file system from looking unmounted while it has no objects.
+    pub(crate) async fn mark_mounted(&self) {
+        if let Backend::FileSystem { root, .. } = &self.settings.backend {
+            // Deletions must also work on a full file system, so an error is ignored.
+            let _ = self
+                .on_file_system(0, tokio::fs::create_dir(root.join(MOUNT_SENTINEL)))
+                .await;
+        }
     }
 
     fn is_file_system(&self) -> bool {

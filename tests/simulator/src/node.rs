@@ -28,7 +28,7 @@ pub const CONTROLLER_LISTENER: &str = "CONTROLLER";
 const CLUSTER_ID: &str = "c2ltdWxhdGVkLWNsdXN0ZQ";
 const POLL_INTERVAL: Duration = Duration::from_millis(250);
 /// Time after which a node that does not stop is killed.
-const GRACE_PERIOD: Duration = Duration::from_secs(60);
+pub const GRACE_PERIOD: Duration = Duration::from_secs(60);
 
 pub struct Node {
     pub id: i32,
@@ -223,7 +223,10 @@ impl Node {
                 any(copies.min_by_key(|path| fs::metadata(path).and_then(|copy| copy.created()).ok()))?;
             info!("removing {older}");
             fs::remove_dir_all(older)?;
-        } else if error.contains("--accept-loss") && cluster.plan.voters == 1 {
+        } else if error.contains("--accept-loss")
+            && cluster.plan.voters == 1
+            && kernel::with(|kernel| kernel.volumes[self.volumes[0]].has_lost_power)
+        {
             // A power loss can leave a hole in the unsynced batches, which looks like damage.
             let result = accept_loss(&self.config(cluster)?)?;
             info!("{result}");

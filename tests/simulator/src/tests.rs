@@ -66,4 +66,5 @@ seeds! {
     1292 coordinators_continue_after_a_failed_sync
     1488 followers_continue_inside_a_dropped_range
     1556 new_partitions_survive_a_kill_and_a_power_loss
+    5031 an_interrupted_first_upload_is_deleted
 }

@@ -266,8 +266,15 @@ impl ShareConsumer {
         for (index, leader) in self.partitions.clone() {
             if current.get(&index) != Some(&leader) && self.acknowledged.contains_key(&index) {
                 self.sessions.remove(&leader);
+                let sent = self
+                    .acknowledged
+                    .keys()
+                    .filter(|index| self.partitions.get(index) == Some(&leader));
+                let sent: Vec<i32> = sent.copied().collect();
                 if let Err(error) = self.close_session(leader).await {
-                    self.fail_acknowledgements(index, api_error(&error));
+                    for index in sent {
+                        self.fail_acknowledgements(index, api_error(&error));
+                    }
                 }
             }
         }

@@ -99,6 +99,9 @@ impl LogDirs {
         dir.disk().create_dir(&path)?;
         if partition_metadata::read(&path)?.is_none() {
             make_durable_dir(&dir, &path, identity.topic_id)?;
+        } else {
+            // The previous process may have crashed before this sync.
+            dir.disk().sync_dir(dir.path())?;
         }
         let partition_dir = PartitionDir::new(Arc::clone(dir.disk()), path);
         self.open_log(partition_dir, identity, config, Checkpointed::NOTHING, now_ms)

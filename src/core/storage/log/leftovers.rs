@@ -40,6 +40,8 @@ pub(super) fn finish_interrupted_changes(
     if !names.iter().any(|name| is_remnant(&name)) {
         return Ok(names);
     }
+    // After a crash of the process, the names that decide what is removed may not be durable yet.
+    partition_dir.disk.sync_dir(&dir)?;
     remove_unfinished(partition_dir, &names)?;
     remove_outdated_swap(partition_dir, quarantine)?;
     let replacements: Vec<(String, i64)> = file_names(&dir)?
@@ -123,6 +125,7 @@ fn remove_outdated_swap(partition_dir: &PartitionDir, quarantine: Quarantine<'_>
         quarantine.link(Reason::Recovery, [swap])?;
         for kind in FileKind::ALL.into_iter().rev() {
             partition_dir.disk.remove(&swaps.file(kind, base))?;
+            partition_dir.disk.sync_dir(&partition_dir.path())?;
         }
     }
     Ok(())

@@ -102,9 +102,10 @@ impl Partition {
                     tracing::warn!(partition = %self.name, offset = position.offset, "replacing a batch with a damaged leader epoch");
                     log.truncate_to(position.offset)?;
                 }
-                if let Some(offset) = start_of_dropped_range(position, data) {
-                    tracing::warn!(partition = %self.name, offset, "log ends in a range that the leader has dropped as lost; truncating");
-                    return Ok(log.truncate_to(offset).map(|()| None)?);
+                if ends_in_dropped_range(position, data) && !self.is_in_isr() {
+                    // The range can start with transaction markers, and the log may contain other dropped ranges.
+                    tracing::warn!(partition = %self.name, "log ends in a range that the leader has dropped as lost; fetching it again");
+                    return Ok(log.truncate_to(log.local_start_offset()).map(|()| None)?);
                 }
                 appended = Some(append(log, data, position.leader_epoch, now_ms)?);
                 let offsets = position.offset..log.log_end_offset();
@@ -204,7 +205,7 @@ impl Partition {
         let log = self.log.load();
         log.has_outdated_checkpoints()
             || position.offset < log.log_end_offset()
-            || start_of_dropped_range(position, data).is_some()
+            || ends_in_dropped_range(position, data)
     }
 
     /// Whether the response contains records or new offsets.
@@ -245,18 +246,19 @@ fn append(log: &Log, data: &LeaderData, leader_epoch: i32, now_ms: i64) -> Resul
     }
 }
 
-/// Returns the first offset of the empty batch with which the leader has replaced lost records, if the follower's log ends inside it.
-fn start_of_dropped_range(position: &FetchPosition, data: &LeaderData) -> Option<i64> {
-    let base_offset = i64::from_be_bytes(*data.records.first_chunk()?);
-    if base_offset >= position.offset
-        || position.offset <= position.log_start_offset.max(data.log_start_offset)
-    {
-        return None;
-    }
-    let first = BatchHeader::parse(&data.records).ok()?;
-    let is_dropped = first.record_count == 0 && first.last_offset() >= position.offset;
-    (is_dropped && AnyBatch::Current(first).crc_is_valid(data.records.get(..first.size_bytes())?))
-        .then_some(base_offset)
+/// Returns whether the follower's log ends inside an empty batch, with which the leader has replaced lost records.
+fn ends_in_dropped_range(position: &FetchPosition, data: &LeaderData) -> bool {
+    let records = &data.records;
+    let is_dropped = |first: BatchHeader| {
+        first.record_count == 0
+            && first.last_offset() >= position.offset
+            && AnyBatch::Current(first).crc_is_valid(records.get(..first.size_bytes()).unwrap_or_default())
+    };
+    records
+        .first_chunk()
+        .is_some_and(|base_offset| i64::from_be_bytes(*base_offset) < position.offset)
+        && position.offset > position.log_start_offset.max(data.log_start_offset)
+        && BatchHeader::parse(records).is_ok_and(is_dropped)
 }
 
 fn reaches(records: &[u8], offset: i64) -> bool {

@@ -280,8 +280,7 @@ impl Round<'_> {
         for range in self.damage_in(&prefix) {
             oldest_ms = oldest_ms.min(self.fetch(offsets_of(&range), None)?.first_ms.unwrap_or(i64::MAX));
         }
-        // A record can lack its tombstone or marker only if that is old enough to have expired on one of the replicas.
-        let is_safe = oldest_ms > self.now_ms.saturating_sub(self.log.config().delete_retention_ms);
+        let is_safe = self.is_recent(oldest_ms);
         self.sources.high_watermark_min = prefix.end;
         for range in self.damage_in(&prefix).iter().filter(|_| !is_safe) {
             let survey = self.fetch(offsets_of(range), None)?;
@@ -326,6 +325,11 @@ impl Round<'_> {
             }
         }
         Ok(())
+    }
+
+    /// Returns whether no tombstone or marker after a record with this timestamp can have expired on any replica.
+    fn is_recent(&self, timestamp_ms: i64) -> bool {
+        timestamp_ms > self.now_ms.saturating_sub(self.log.config().delete_retention_ms)
     }
 
     /// Returns the local values that the only replica of the sources must have. A replica that is catching up needs no proof, because
@@ -376,6 +380,12 @@ impl Round<'_> {
             {
                 return Err(CleanError::Aborted.into());
             }
+            // An outdated replica may have answered in place of the one that the survey has found.
+            let uses_any_replica =
+                matches!(plan, Plan::Combination { .. }) && self.sources.high_watermark_min == i64::MIN;
+            if uses_any_replica && fetched.first_ms.is_some_and(|first_ms| !self.is_recent(first_ms)) {
+                return Err(Stop::Waiting);
+            }
             dropped.extend(fetched.lost);
             if *plan == Plan::OneReplica && !dropped.is_empty() {
                 return Err(Stop::Lost);
@@ -388,17 +398,27 @@ impl Round<'_> {
             return Err(Stop::Lost);
         }
         let segments = rewrite.finish(is_compacted_differently)?;
+        self.report_rewrite(&offsets, segments, is_damaged, &dropped);
+        Ok(())
+    }
+
+    fn report_rewrite(
+        &self,
+        offsets: &Range<i64>,
+        segments: usize,
+        is_damaged: bool,
+        dropped: &[Range<i64>],
+    ) {
         let partition = self.log.topic_partition();
         if is_damaged {
             tracing::info!(%partition, ?offsets, segments, "repaired damaged segments");
         } else {
             tracing::info!(%partition, ?offsets, segments, "rewrote segments with new indexes");
         }
-        for offsets in &dropped {
+        for offsets in dropped {
             tracing::warn!(%partition, ?offsets, "dropped lost records, as the operator has requested");
         }
-        self.counts.record_rewrite(segments, &dropped);
-        Ok(())
+        self.counts.record_rewrite(segments, dropped);
     }
 
     /// Appends the next batches of `intact`, which has no damaged range. Returns the offset from which to continue.

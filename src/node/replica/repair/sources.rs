@@ -17,6 +17,7 @@ use ottla_storage::names::FileKind;
 
 /// Maximum number of requests in the search for a batch that both logs have.
 const SHARED_BATCH_FETCHES_MAX: usize = 16;
+const FETCHES_IN_RANGE_MAX: usize = 4;
 
 /// Another replica of the partition.
 #[derive(Clone, Copy, Debug)]
@@ -119,7 +120,7 @@ impl Sources<'_> {
                     let shared_end = if offsets.end <= committed_end {
                         Some(committed_end)
                     } else {
-                        self.shared_end(source, records.clone())
+                        self.shared_end(source, records.clone(), offsets.end)
                     };
                     shared_end.map_or(Found::Unavailable, |end| {
                         self.check(
@@ -168,7 +169,7 @@ impl Sources<'_> {
     /// Returns the offset of a batch of `source` that the local log also has; the two logs are equal before it. Searches only if
     /// `records` start with an unexpected epoch: recovery may have had to guess where an epoch starts in a damaged range.
     /// Returns `i64::MIN` without such a batch, and `None` if the replica stops responding.
-    fn shared_end(&mut self, source: Source, mut records: Bytes) -> Option<i64> {
+    fn shared_end(&mut self, source: Source, mut records: Bytes, range_end: i64) -> Option<i64> {
         let (mut next_offset, mut fetches) = (None, 0..SHARED_BATCH_FETCHES_MAX);
         loop {
             while let Some((AnyBatch::Current(batch), _)) = split_valid_batch(&mut records) {
@@ -177,7 +178,14 @@ impl Sources<'_> {
                 {
                     return Some(batch.base_offset);
                 }
+                if batch.base_offset >= range_end {
+                    return Some(i64::MIN);
+                }
                 next_offset = Some(batch.next_offset());
+            }
+            // The epoch after the range is certain, so a long search continues there.
+            if fetches.start == FETCHES_IN_RANGE_MAX {
+                next_offset = next_offset.map(|next| next.max(range_end));
             }
             let offset = next_offset
                 .take()

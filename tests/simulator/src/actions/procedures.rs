@@ -20,8 +20,8 @@ use crate::checks::{RECOVERY_MAX, RETRY_INTERVAL, must, recovery};
 use crate::cluster::{BROKER_ID_MAX, Cluster, any, connect, one_in, some, wait_up_to};
 use crate::kernel::{self, Crash, Effect, Faults, Rule};
 use crate::load::create;
-use crate::node::{CONTROLLER_LISTENER, CONTROLLER_PORT, Node};
-use crate::report::fail;
+use crate::node::{CONTROLLER_LISTENER, CONTROLLER_PORT, GRACE_PERIOD, Node};
+use crate::report::{fail, now};
 use crate::scenario::run_all;
 
 const RETRANSMISSION_MAX: Duration = Duration::from_secs(65);
@@ -200,7 +200,11 @@ pub async fn proxy_restart(cluster: &'static Cluster) -> Result<()> {
 
 /// Stops nodes that are in maintenance. Writes must succeed while they are down.
 async fn restart(nodes: Vec<&Node>) {
+    let start = now();
     let _down = join_all(nodes.iter().map(|node| node.stop())).await;
+    if now() >= start + GRACE_PERIOD {
+        fail("a node in maintenance has not stopped");
+    }
     wait_up_to(20).await;
     if let Err(error) = recovery::write_to_all_partitions(None).await {
         fail(error.context("a write failed during maintenance"));

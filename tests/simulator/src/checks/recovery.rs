@@ -132,6 +132,20 @@ pub async fn check_without(cluster: &Cluster, absent: &Node) -> Result<()> {
         "the health check passes without {}",
         absent.name
     );
+    let names: Vec<_> = state.topics.iter().map(|topic| topic.name.as_str()).collect();
+    for (name, topic) in client.topics_with_elr(&names, 1000).await? {
+        for partition in topic?
+            .partitions
+            .iter()
+            .filter(|partition| partition.leader.is_none())
+        {
+            let mut eligible = partition.isr.iter().chain(partition.elr.iter().flatten());
+            ensure!(
+                eligible.all(|id| *id == absent.id),
+                "{name} has no leader: {partition:?}"
+            );
+        }
+    }
     // The node may have been the last eligible replica.
     if hosted.iter().all(|partition| partition.leader.is_some()) {
         check_partitions(cluster, &client, Some(absent.id)).await?;

@@ -152,7 +152,12 @@ pub async fn compare_batches(includes: impl Fn(&str) -> bool) -> Result<()> {
     let client = connect().await?;
     let mut topics = client.all_topics().await?;
     topics.retain(|topic| includes(&topic.name));
-    let comparison = compare(&client, &topics).await?;
+    let comparison = must("compare the replicas", async || {
+        let comparison = compare(&client, &topics).await?;
+        ensure!(comparison.unchecked.is_empty(), "{:?}", comparison.unchecked);
+        Ok(comparison)
+    })
+    .await;
     ensure!(
         comparison.differences.is_empty(),
         "replicas differ: {}",

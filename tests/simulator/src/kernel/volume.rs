@@ -64,6 +64,7 @@ pub struct Volume {
     pub name: String,
     pub faults: Faults,
     pub used_bytes: usize,
+    pub has_lost_power: bool,
     has_ordered_journal: bool,
     inodes: BTreeMap<InodeId, Inode>,
     last_inode: InodeId,
@@ -82,6 +83,7 @@ impl Volume {
             name: name.to_owned(),
             faults: Faults::default(),
             used_bytes: BLOCK_BYTES,
+            has_lost_power: false,
             has_ordered_journal,
             inodes: [(ROOT_INODE, root)].into(),
             last_inode: ROOT_INODE,
@@ -222,6 +224,7 @@ impl Volume {
         );
         self.commit(|index, _| if is_ordered { index < kept } else { random.bool() });
         self.journal.clear();
+        self.has_lost_power = true;
         for inode in self.inodes.values_mut() {
             inode.file.lose_power(random);
             inode.entries = inode.synced_entries.clone();

@@ -477,7 +477,14 @@ fn a_batch_of_a_later_epoch_proves_that_the_leader_has_compacted_a_range() {
 
 #[test]
 fn a_follower_whose_log_ends_inside_a_dropped_range_continues() {
-    let pair = Pair::new("compact");
+    let mut pair = Pair::new("compact");
+    let change = ottla_metadata::records::PartitionChangeRecord {
+        topic_id: TOPIC_ID,
+        partition_id: 0,
+        isr: Some(vec![1]),
+        ..Default::default()
+    };
+    pair.0[0].apply(&[change.into()]);
     pair.append(0, 0..4);
     let (follower, options) = (
         pair.0[0].partition(0),
@@ -492,7 +499,7 @@ fn a_follower_whose_log_ends_inside_a_dropped_range_continues() {
         log_start_offset: 0,
         records: BatchBuilder::empty(options, 5),
     };
-    for end in [2, 8] {
+    for end in [0, 8] {
         follower
             .append_fetched(&follower.fetch_position(9).unwrap(), &data, 0)
             .unwrap();
