@@ -171,11 +171,8 @@ impl Broker {
     ) -> Result<Self, BrokerError> {
         let clock = environment.clock.clone();
         let Listening { mut server, bound } = listening;
-        let log_dirs = spawn_blocking({
-            let (config, environment) = (config.clone(), environment.clone());
-            move || LogDirSet::open(&config, &environment)
-        })
-        .await??;
+        let (settings, disks) = (config.clone(), environment.clone());
+        let log_dirs = spawn_blocking(move || LogDirSet::open(&settings, &disks)).await??;
         let opened = open_metadata(&config, &bound, &log_dirs, &clock).await?;
         let (source, controller, endpoints) = (opened.source, opened.controller, opened.broker_endpoints);
         let (security, brokers) = open_listener_security(&config, opened.newest, &clock).await?;

@@ -111,27 +111,7 @@ impl Sources<'_> {
                 Response::Records {
                     records,
                     high_watermark,
-                } => {
-                    let committed_end = if source.is_in_sync {
-                        high_watermark.min(self.consistent_end)
-                    } else {
-                        i64::MIN
-                    };
-                    let shared_end = if offsets.end <= committed_end {
-                        Some(committed_end)
-                    } else {
-                        self.shared_end(source, records.clone(), offsets.end)
-                    };
-                    shared_end.map_or(Found::Unavailable, |end| {
-                        self.check(
-                            source,
-                            records,
-                            (high_watermark, end.max(committed_end)),
-                            &offsets,
-                            floor,
-                        )
-                    })
-                }
+                } => self.check(source, records, high_watermark, &offsets, floor),
                 Response::Missing { next_offset } => Found::Missing {
                     next_offset: next_offset.unwrap_or(offsets.start),
                 },
@@ -166,10 +146,32 @@ impl Sources<'_> {
         }
     }
 
+    /// Returns the offset below which the batches of `source` belong to the local log, whatever their epoch.
+    fn shared_end(
+        &mut self,
+        source: Source,
+        records: &Bytes,
+        high_watermark: i64,
+        range_end: i64,
+    ) -> Option<i64> {
+        let committed_end = if source.is_in_sync {
+            high_watermark.min(self.consistent_end)
+        } else {
+            i64::MIN
+        };
+        if range_end <= committed_end {
+            return Some(committed_end);
+        }
+        Some(
+            self.find_shared_batch(source, records.clone(), range_end)?
+                .max(committed_end),
+        )
+    }
+
     /// Returns the offset of a batch of `source` that the local log also has; the two logs are equal before it. Searches only if
     /// `records` start with an unexpected epoch: recovery may have had to guess where an epoch starts in a damaged range.
     /// Returns `i64::MIN` without such a batch, and `None` if the replica stops responding.
-    fn shared_end(&mut self, source: Source, mut records: Bytes, range_end: i64) -> Option<i64> {
+    fn find_shared_batch(&mut self, source: Source, mut records: Bytes, range_end: i64) -> Option<i64> {
         let (mut next_offset, mut fetches) = (None, 0..SHARED_BATCH_FETCHES_MAX);
         loop {
             while let Some((AnyBatch::Current(batch), _)) = split_valid_batch(&mut records) {
@@ -202,16 +204,18 @@ impl Sources<'_> {
         }
     }
 
-    /// Returns the acceptable batches at the start of a response. Apache Kafka sends damaged batches as they are. Batches
-    /// below `shared_end` belong to the local log, whatever their epoch.
+    /// Returns the acceptable batches at the start of a response. Apache Kafka sends damaged batches as they are.
     fn check(
-        &self,
+        &mut self,
         source: Source,
         mut records: Bytes,
-        (high_watermark, shared_end): (i64, i64),
+        high_watermark: i64,
         offsets: &Range<i64>,
         floor: i64,
     ) -> Found {
+        let Some(shared_end) = self.shared_end(source, &records, high_watermark, offsets.end) else {
+            return Found::Unavailable;
+        };
         let mut copy = Batches {
             next_offset: offsets.start,
             ..Batches::default()
@@ -220,10 +224,7 @@ impl Sources<'_> {
             && let Some((batch, bytes)) = split_valid_batch(&mut records)
         {
             let (first, is_first) = (batch.first_offset(&bytes), copy.batches.is_empty());
-            let record_count = match batch {
-                AnyBatch::Current(header) => i64::from(header.record_count),
-                AnyBatch::Legacy(_) => batch.next_offset() - first,
-            };
+            let record_count = record_count(&batch, first);
             let lowest = if is_first { floor } else { copy.next_offset };
             // The checksum does not cover the offset, so the next batch must not contradict it.
             let is_contradicted = first > copy.next_offset
@@ -297,6 +298,13 @@ fn has_header(log: &Log, batch: &[u8], offset: i64) -> bool {
         position += header.size_bytes() as u64;
     }
     false
+}
+
+fn record_count(batch: &AnyBatch, first_offset: i64) -> i64 {
+    match batch {
+        AnyBatch::Current(header) => i64::from(header.record_count),
+        AnyBatch::Legacy(_) => batch.next_offset() - first_offset,
+    }
 }
 
 fn finished(copy: Batches, offsets: &Range<i64>) -> Found {

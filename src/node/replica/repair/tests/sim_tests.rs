@@ -273,6 +273,8 @@ impl World {
     fn repair(&mut self, node: usize, failures: f32) {
         let mut state = image::Partition::from(&partition(&[0, 1, 2], &[0, 1, 2][..self.in_sync]));
         state.leader = self.leader;
+        let clock = &self.nodes[node].clock;
+        clock.advance(self.now_ms - ottla_base::Clock::now_ms(&**clock));
         let mut random = self.random.fork();
         self.nodes[node]
             .partition(0)
