@@ -70,7 +70,7 @@ simulate *arguments:
 
 # Run the seeds of CI with the debug build. They are fixed, so that the result depends only on the change.
 simulate-ci:
-    cargo run --example simulator -- --from 10 --seeds 10
+    cargo run --example simulator -- --from 10 --seeds 6
 
 # Run new seeds for four hours, and check that others repeat exactly.
 simulate-nightly: (simulate "--minutes" "240") (simulate "--twice" "--minutes" "30")

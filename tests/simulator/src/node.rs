@@ -202,10 +202,10 @@ impl Node {
                 if self.signals.borrow().is_ready.swap(false, Relaxed) && self.failing_disks.get() == 0 {
                     fail(format!("{} has exited: {error}", self.name));
                 }
-                if self.holds.get() == 0 {
-                    if let Err(why) = self.follow_advice(cluster, &error) {
-                        info!("the operator has failed: {why:#}");
-                    }
+                if self.holds.get() == 0
+                    && let Err(why) = self.follow_advice(cluster, &error)
+                {
+                    info!("the operator has failed: {why:#}");
                 }
                 sleep(Duration::from_secs(5)).await;
             }

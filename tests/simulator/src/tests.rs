@@ -3,24 +3,32 @@
 //! A change of the node or of the simulator changes the course of a seed. The seed then keeps its cluster and its choice of
 //! actions, but may no longer reach its fault.
 
+use std::collections::BTreeSet;
 use std::process::Command;
+use std::sync::Mutex;
 
 use crate::report::{Output, Report};
 
-const SEED_VARIABLE: &str = "OTTLA_SIMULATED_SEED";
+const CORE_VARIABLE: &str = "OTTLA_SIMULATOR_CORE";
+
+/// The cores on which a seed is running.
+static BUSY_CORES: Mutex<BTreeSet<usize>> = Mutex::new(BTreeSet::new());
 
 /// Runs a seed in another process, which executes only the named test.
 fn run(test: &str, seed: u64) -> Report {
-    if let Ok(seed) = std::env::var(SEED_VARIABLE) {
+    if let Ok(core) = std::env::var(CORE_VARIABLE) {
         crate::simulate(
             Output {
-                seed: seed.parse().unwrap(),
+                seed,
                 ..Output::default()
             },
             None,
-            None,
+            core.parse().ok(),
         );
     }
+    let core = (0..)
+        .find(|core| BUSY_CORES.lock().unwrap().insert(*core))
+        .unwrap();
     let mut command = Command::new(std::env::current_exe().unwrap());
     command.args([
         &format!("tests::{test}"),
@@ -28,7 +36,8 @@ fn run(test: &str, seed: u64) -> Report {
         "--nocapture",
         "--test-threads=1",
     ]);
-    let output = command.env(SEED_VARIABLE, seed.to_string()).output().unwrap();
+    let output = command.env(CORE_VARIABLE, core.to_string()).output().unwrap();
+    BUSY_CORES.lock().unwrap().remove(&core);
     let start = output.stdout.iter().position(|byte| *byte == b'{');
     let report: Report =
         serde_json::from_slice(&output.stdout[start.unwrap_or_else(|| panic!("{output:?}"))..]).unwrap();
