@@ -514,7 +514,8 @@ def test_deletion_on_an_unmounted_store(ctx):
 def test_lost_file_system(ctx):
     """After the loss of all objects, the steps in the error messages resume the copies."""
     cluster, _ = three_segments(ctx)
-    shutil.rmtree(next(cluster.root.iterdir()))
+    for directory in list(cluster.root.iterdir()):
+        shutil.rmtree(directory)
     cluster.write("t", "late")
     eventually(lambda: "delete the records before offset 9" in tier(cluster, "status")[1], "the status has the first step")
     delete_records(cluster, "t", 9)
