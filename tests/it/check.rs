@@ -302,10 +302,15 @@ fn refused_logs_are_reported() {
     folder.write("b/t-0/partition.metadata", &topic_id);
     let (passed, report) = folder.run(&["check", FILE]);
     assert!(
-        !passed && report.contains("t-0 lies in two log directories"),
+        !passed && report.contains("t-0 exists in two log directories"),
         "{report}"
     );
-    assert!(folder.run(&[FILE]).1.contains("t-0 lies in two log directories"));
+    assert!(
+        folder
+            .run(&[FILE])
+            .1
+            .contains("t-0 exists in two log directories")
+    );
 }
 
 #[test]

@@ -207,6 +207,7 @@ impl Node {
                 {
                     info!("the operator has failed: {why:#}");
                 }
+                // Restart backoff of the service manager.
                 sleep(Duration::from_secs(5)).await;
             }
             if self.process().is_none() && self.holds.get() == 0 {
@@ -217,7 +218,7 @@ impl Node {
 
     /// Does what an error at startup tells the operator to do, in the cases that the documentation names.
     fn follow_advice(&self, cluster: &Cluster, error: &str) -> Result<()> {
-        if let Some((_, rest)) = error.split_once("lies in two log directories: ") {
+        if let Some((_, rest)) = error.split_once("exists in two log directories: ") {
             let copies = rest.split([' ', '.']).filter(|word| word.starts_with(ROOT));
             let older =
                 any(copies.min_by_key(|path| fs::metadata(path).and_then(|copy| copy.created()).ok()))?;

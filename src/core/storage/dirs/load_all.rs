@@ -257,7 +257,7 @@ fn has_records(path: &Path) -> Result<bool> {
 
 pub(super) fn in_two_directories(partition: &TopicPartition, first: &Path, second: &Path) -> StorageError {
     StorageError::Directory(format!(
-        "{partition} lies in two log directories: {} and {}. If one of these disks was offline or was restored, move its \
+        "{partition} exists in two log directories: {} and {}. If one of these disks was offline or was restored, move its \
          copy out of the log directory",
         first.display(),
         second.display()

@@ -76,7 +76,7 @@ fn remove_unfinished(partition_dir: &PartitionDir, names: &[String]) -> Result<(
     let is_incomplete = |name: &&String| {
         base_of(name, SWAP_SUFFIX).is_some_and(|base| first_unfinished.is_some_and(|min| base >= min))
     };
-    // They go first, because after another crash, a `.swap` file without a `.cleaned` one would count as complete.
+    // Remove them first: after another crash, a `.swap` file without a `.cleaned` one would count as complete.
     for name in names.iter().filter(is_incomplete) {
         partition_dir.disk.remove(&partition_dir.path().join(name))?;
         partition_dir.disk.sync_dir(&partition_dir.path())?;

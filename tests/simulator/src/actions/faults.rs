@@ -239,6 +239,7 @@ pub async fn failing_disk(cluster: &Cluster) -> Result<()> {
     )
     .await?;
     let _down = node.stop().await;
+    // The supervisor must see an exit of the node while the fault still permits it.
     sleep(Duration::from_secs(1)).await;
     node.failing_disks.update(|count| count - 1);
     Ok(())

@@ -1,4 +1,4 @@
-//! The things that happen to a cluster. Each is an async function that chooses its targets, and undoes its faults before it
+//! Faults and administrative operations. Each is an async function that chooses its targets, and undoes its faults before it
 //! returns.
 //!
 //! An error of an action means that it does not apply or was refused, which is normal during faults. An action reports a finding

@@ -57,6 +57,7 @@ impl Load {
         }
         let stream = Stream::start(cluster, "stream", false).await;
         cluster.streams.borrow_mut().push(stream);
+        // The clients write some records before the first round.
         sleep(Duration::from_secs(5)).await;
         Ok(load)
     }
