@@ -195,6 +195,23 @@ fn a_voter_with_a_new_disk_is_described_by_its_latest_fetch() {
     }
 }
 
+/// Each fetch returns one batch, so the first high watermark of the new leader covers only its LeaderChange record.
+#[test]
+fn a_new_leader_loads_its_logs_with_all_committed_metadata() {
+    let mut nodes = start_three_with(&[("controller.quorum.fetch.max.bytes", "1")]);
+    let topics = IDS.map(|id| create(&mut nodes[0].client(), &format!("on-{id}"), &[id]));
+    for ((node, topic), id) in nodes.iter().zip(&topics).zip(IDS) {
+        wait_until_led(&[node], topic, id, &[id]);
+        write(node, topic, "old");
+    }
+    nodes.iter_mut().for_each(Node::close);
+    start_together(&mut nodes);
+    for ((node, topic), id) in nodes.iter().zip(&topics).zip(IDS) {
+        wait_until_led(&[node], topic, id, &[id]);
+        assert_eq!(read(node, topic), ["old"]);
+    }
+}
+
 /// Writes a record to a topic on the third node, stops all nodes, and replaces the disks of the other two.
 fn lose_two_disks(settings: &[(&str, &str)]) -> (Vec<Node>, Topic) {
     let mut nodes = start_three_with(settings);

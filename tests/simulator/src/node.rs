@@ -158,6 +158,8 @@ impl Node {
                 };
                 format!("{id}{}:{CONTROLLER_PORT}", node.name)
             });
+        // A node without a configuration file has a default.
+        settings.push(("controller.quorum.bootstrap.servers", String::new()));
         let quorum = if plan.has_dynamic_quorum {
             "controller.quorum.bootstrap.servers"
         } else {
@@ -198,6 +200,12 @@ impl Node {
         let mut interval = tokio::time::interval(POLL_INTERVAL);
         loop {
             interval.tick().await;
+            if self.process.get().is_some_and(|id| {
+                kernel::with(|kernel| std::mem::take(&mut kernel.processes[id].needs_restart))
+            }) {
+                self.signals.borrow().is_ready.store(false, Relaxed);
+                drop(self.crash(Crash::Kill));
+            }
             if let Some(error) = self.error() {
                 if self.signals.borrow().is_ready.swap(false, Relaxed) && self.failing_disks.get() == 0 {
                     fail(format!("{} has exited: {error}", self.name));

@@ -165,6 +165,17 @@ struct Log {
 impl<S: Subscriber> Layer<S> for Log {
     fn on_event(&self, event: &Event<'_>, _: Context<'_, S>) {
         let statement = event.metadata();
+        if statement.name() == "incomplete_truncation" {
+            kernel::with(|kernel| {
+                let id = kernel.caller_id();
+                let process = &mut kernel.processes[id];
+                let is_full = process
+                    .volumes
+                    .iter()
+                    .any(|volume| kernel.volumes[*volume].faults.limit_bytes.is_some());
+                process.needs_restart |= is_full || process.is_out_of_descriptors;
+            });
+        }
         if let (Some(file), Some(line)) = (statement.file(), statement.line())
             && *statement.level() <= Level::INFO
             && file.starts_with("src/")

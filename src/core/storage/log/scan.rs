@@ -74,6 +74,15 @@ impl Scan<'_> {
             if is_unconfirmed && self.is_uncompacted && skipped > run.positions.start - end.0 {
                 break;
             }
+            // The damaged bytes had at least one offset, so the damage reaches into the offset of this batch, usually with zeros.
+            let next_offset = runs.peek().map(|next| next.offsets.start).or(self.end_offset);
+            if skipped == 0
+                && run.positions.start > end.0
+                && run.is_single_batch
+                && next_offset != Some(run.offsets.end)
+            {
+                continue;
+            }
             // A misplaced write can leave valid batches with later offsets, so that only its end is invalid.
             let next_position = runs
                 .peek()

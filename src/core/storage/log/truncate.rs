@@ -99,6 +99,7 @@ impl Log {
         if let Err(error) = &outcome
             && !self.is_closed()
         {
+            tracing::error!(name: "incomplete_truncation", partition = %self.topic_partition, %error, "failed to complete a truncation");
             self.disk().go_offline(error);
         }
         outcome

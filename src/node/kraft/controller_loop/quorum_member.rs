@@ -390,7 +390,10 @@ impl QuorumMember {
                 self.metadata.log.commit_appended(high_watermark);
                 active.serve(self.quorum.high_watermark());
                 self.publish_committed();
-                self.signal_caught_up();
+                // The records of earlier epochs are applied with the first proposal, of which only a part may be committed.
+                if self.metadata.loaded.replay.image().epoch == self.quorum.leader().0 {
+                    self.signal_caught_up();
+                }
                 self.complete_change();
             }
             None => {
@@ -438,6 +441,10 @@ impl QuorumMember {
     pub(super) fn signal_caught_up(&mut self) {
         if self.caught_up.borrow().is_none() {
             self.first = self.metadata.image();
+            debug_assert!(
+                self.first.offset + 1 >= self.metadata.committed_end(),
+                "the first image must contain the records that were committed before the start"
+            );
             self.caught_up.send_replace(Some(self.first.clone()));
         }
     }

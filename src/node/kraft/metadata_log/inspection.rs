@@ -2,6 +2,7 @@
 
 use std::fs::{self, File};
 use std::io::{self, BufReader, Read};
+use std::ops::RangeInclusive;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
@@ -177,8 +178,11 @@ impl IntactBatches {
         let mut skipped_bytes = 0;
         while self.remaining_bytes >= HEADER_BYTES as u64 {
             // Each lost record had at least one byte, which bounds the next base offset. The bound rejects most false
-            // headers without computing a checksum.
-            if let Some(header) = self.read_candidate(self.next_offset.saturating_add(skipped_bytes))? {
+            // headers without computing a checksum. Skipped bytes had at least one record; the damage may also have zeroed
+            // the next base offset.
+            let [min, max] =
+                [skipped_bytes.min(1), skipped_bytes].map(|lost| self.next_offset.saturating_add(lost));
+            if let Some(header) = self.read_candidate(min..=max)? {
                 self.remaining_bytes -= self.batch.len() as u64;
                 self.next_offset = header.next_offset();
                 return Ok(Some(header));
@@ -191,12 +195,12 @@ impl IntactBatches {
     }
 
     /// Reads the bytes at the current position into `batch`. Returns their header if they are an intact batch.
-    fn read_candidate(&mut self, base_offset_max: i64) -> io::Result<Option<BatchHeader>> {
+    fn read_candidate(&mut self, base_offsets: RangeInclusive<i64>) -> io::Result<Option<BatchHeader>> {
         self.batch.clear();
         let file = &mut self.file;
         file.take(HEADER_BYTES as u64).read_to_end(&mut self.batch)?;
         let Some(header) = BatchHeader::parse(&self.batch).ok().filter(|header| {
-            (self.next_offset..=base_offset_max).contains(&header.base_offset)
+            base_offsets.contains(&header.base_offset)
                 && header.size_bytes() as u64 <= self.remaining_bytes.min(BATCH_BYTES_MAX as u64)
         }) else {
             return Ok(None);

@@ -3,11 +3,13 @@
 use std::fs;
 use std::io::{Seek as _, SeekFrom, Write as _};
 use std::path::Path;
+use std::time::Duration;
 
 use anyhow::{Result, ensure};
 use futures::future::join_all;
 use ottla_base::ids::METADATA_TOPIC;
 use tokio::task::spawn_local;
+use tokio::time::sleep;
 use tracing::info;
 
 use super::faults::{DURATION_MAX_S, crash_repeatedly};
@@ -170,8 +172,10 @@ pub async fn failing_segments(cluster: &Cluster) -> Result<()> {
     let closed = segments
         .array_windows()
         .filter(|[path, next]| Path::new(path).parent() == Path::new(next).parent());
-    let closed = some(closed);
+    let closed = some(closed.filter(|[path, _]| fs::metadata(path).is_ok_and(|file| file.len() >= 512)));
     ensure!(!closed.is_empty(), "there is no closed segment");
+    // No other loss follows an action that has taken time, even if the broker deletes one of these segments meanwhile.
+    sleep(Duration::from_millis(1)).await;
     sync(node);
     for [path, _] in closed.into_iter().take(3) {
         let at = 512 * any(0..fs::metadata(path)?.len() / 512)?;

@@ -65,6 +65,16 @@ pub async fn await_recovery(cluster: &Cluster) {
 
 /// Waits until a scrub finds no damage. It replaces the weekly pass.
 pub async fn await_repair(cluster: &Cluster) {
+    // The last leader may have had the only copy of uncommitted records. The clients check that no others are dropped.
+    if cluster.is_disturbed.get() {
+        must("refill the ISRs", async || {
+            check_nodes(cluster, None)?;
+            let client = connect().await?;
+            repairs::accept_losses(&client, &plan_losses(&client).await?).await?;
+            check_partitions(cluster, &client, None).await
+        })
+        .await;
+    }
     await_recovery(cluster).await;
     must("repair all damage", async || check_scrub().await).await;
 }
@@ -81,8 +91,7 @@ pub async fn check_blackout(cluster: &Cluster) -> Result<()> {
     must("recover from a blackout", async || {
         check_nodes(cluster, None)?;
         let client = connect().await?;
-        let all = repairs::Selection::new(&client, &[], &[]).await?;
-        let lost = repairs::plan_losses(&all, &repairs::damage(&client, &all).await?.damage);
+        let lost = plan_losses(&client).await?;
         has_dropped_keys.update(|has| has || lost.iter().any(|row| is_compacted(&row.offsets.topic)));
         repairs::accept_losses(&client, &lost).await?;
         check_partitions(cluster, &client, None).await?;
@@ -97,6 +106,14 @@ pub async fn check_blackout(cluster: &Cluster) -> Result<()> {
     super::replicas::compare_batches(|topic| !(may_differ && is_compacted(topic)))
         .await
         .context("after a blackout")
+}
+
+async fn plan_losses(client: &Client) -> Result<Vec<repairs::DamageRow>> {
+    let all = repairs::Selection::new(client, &[], &[]).await?;
+    Ok(repairs::plan_losses(
+        &all,
+        &repairs::damage(client, &all).await?.damage,
+    ))
 }
 
 pub async fn check_scrub() -> Result<()> {

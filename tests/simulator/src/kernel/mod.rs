@@ -63,6 +63,8 @@ pub struct Process {
     /// Ends the process at one of its next file calls.
     pub pending_crash: Option<Crash>,
     pub is_out_of_descriptors: bool,
+    /// Whether it has run out of space or descriptors in the middle of a truncation, which takes the log directory offline.
+    pub needs_restart: bool,
     pub has_ended: bool,
     /// Number of times that one of its threads was scheduled.
     pub steps: u64,
@@ -78,6 +80,7 @@ impl Process {
             volumes,
             clock_offset_ms: 0,
             pending_crash: None,
+            needs_restart: false,
             is_out_of_descriptors: false,
             has_ended: false,
             steps: 0,

@@ -81,6 +81,13 @@ fn a_lowered_offset_does_not_hide_the_batches_after_an_offset_gap() {
 }
 
 #[test]
+fn a_batch_with_a_zeroed_offset_does_not_become_the_first_one() {
+    let mut bytes = [0, 2, 4, 6, 8].map(pair).concat();
+    bytes[..2 * pair(0).len() + 8].fill(0);
+    assert_eq!(recover(&bytes), (vec![(0, 6)], 10));
+}
+
+#[test]
 fn a_last_batch_with_a_raised_offset_is_truncated() {
     for offset in [2 + (1 << 8), 2 + (1 << 56)] {
         assert_eq!(recover(&[0, offset].map(pair).concat()), (vec![], 2));

@@ -118,6 +118,16 @@ fn every_damaged_header_byte_is_found() {
 }
 
 #[test]
+fn a_batch_with_a_zeroed_offset_does_not_become_the_first_one() {
+    let controller = Controller::new(THREE_VOTERS);
+    let mut bytes = golden(LOG);
+    bytes[..batches()[5].1.start + 8].fill(0);
+    fs::write(controller.path(LOG), bytes).unwrap();
+    fs::remove_file(controller.path(SNAPSHOT)).unwrap();
+    assert_eq!(controller.plan().scan.end().end_offset, 0);
+}
+
+#[test]
 fn damage_that_the_snapshot_covers_is_removed_without_loss() {
     let controller = Controller::new(ONE_VOTER);
     controller.flip(LOG, 70);
