@@ -82,13 +82,13 @@ def rust_program(name, package, package_dir, source_dir, env=None, not_resumable
     return str(program)
 
 
-def maven_jars(name, pom):
+def maven_jars(name, pom, *options):
     """Returns a directory with the jars of a pom and their dependencies."""
     jars = TARGET / name
 
     def fetch():
         shutil.rmtree(jars, ignore_errors=True)
-        copy_dependencies(pom, jars)
+        copy_dependencies(pom, jars, *options)
 
     once(name, [pom], fetch)
     return jars

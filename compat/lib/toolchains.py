@@ -13,6 +13,7 @@ from pathlib import Path
 from build import copy_dependencies, java_classes, locked, maven_jars, need, once, run, rust_program
 from jvm import COMPAT, KAFKA_HOME, TARGET, java_command
 
+OLDER_VERSIONS = ("2.4.1", "2.8.2", "3.3.2", "3.4.1", "3.5.2", "3.6.2", "3.7.2", "3.8.1", "3.9.1", "4.0.1", "4.1.1", "4.2.0")
 CLIENTS = COMPAT / "clients"
 KARAPACE = "3.16.0"
 
@@ -57,8 +58,11 @@ def java_oldest(release=None):
 
 @cache
 def older_kafka(release):
-    """Returns the directory with the jars of the broker and the clients of Apache Kafka 3.9 or 4.3."""
-    return maven_jars(f"kafka-{release}", COMPAT / "tools" / f"kafka-{release}.pom.xml")
+    """Returns the directory with the jars of the broker and the clients of a release such as "3.9". Those of 4.3 include Kafka Connect."""
+    if release == "4.3":
+        return maven_jars("kafka-4.3", COMPAT / "tools" / "kafka-4.3.pom.xml")
+    version = next(version for version in OLDER_VERSIONS if version.startswith(f"{release}."))
+    return maven_jars(f"kafka-{version}", COMPAT / "tools" / "older-kafka.pom.xml", f"-Dkafka.version={version}")
 
 
 @cache
