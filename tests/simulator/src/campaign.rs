@@ -68,10 +68,15 @@ struct Totals {
     findings: u64,
     simulated: Duration,
     counters: BTreeMap<String, u64>,
+    /// The first seed that has increased each counter.
+    examples: BTreeMap<String, u64>,
 }
 
 impl Campaign {
     pub fn run(&self) -> Result<ExitCode> {
+        if let Some(file) = &self.unreached {
+            fs::write(file, "").with_context(|| format!("failed to write {}", file.display()))?;
+        }
         let is_stopped = Arc::new(AtomicBool::new(false));
         for signal in [SIGINT, SIGTERM] {
             signal_hook::flag::register_conditional_default(signal, is_stopped.clone())?;
@@ -104,7 +109,7 @@ impl Campaign {
                     println!("seed {seed}: {finding}");
                     is_stopped.fetch_or(self.fail_fast, Relaxed);
                 }
-                totals.add(report);
+                totals.add(seed, report);
                 if last_progress.elapsed() >= PROGRESS_INTERVAL {
                     println!("{}", totals.summary());
                     last_progress = Instant::now();
@@ -152,11 +157,12 @@ fn run_seed(seed: u64, job: usize) -> Result<Report> {
 }
 
 impl Totals {
-    fn add(&mut self, report: Report) {
+    fn add(&mut self, seed: u64, report: Report) {
         self.seeds += 1;
         self.findings += u64::from(report.finding.is_some());
         self.simulated += report.simulated;
         for (name, count) in report.counters {
+            self.examples.entry(name.clone()).or_insert(seed);
             *self.counters.entry(name).or_default() += count;
         }
     }
@@ -195,7 +201,14 @@ impl Totals {
         ] {
             let counts: Vec<_> = actions
                 .iter()
-                .map(|action| format!("{} {}", action.name, self.count(action.name)))
+                .filter_map(|action| {
+                    Some(format!(
+                        "{} {} (seed {})",
+                        action.name,
+                        self.count(action.name),
+                        self.examples.get(action.name)?
+                    ))
+                })
                 .collect();
             println!("{kind}: {}", counts.join(", "));
             missing.extend(

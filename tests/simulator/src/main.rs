@@ -22,8 +22,9 @@ use std::path::PathBuf;
 use std::process::ExitCode;
 use std::time::Duration;
 
+use anyhow::Context as _;
 use clap::Parser;
-use tracing_subscriber::filter::Targets;
+use tracing_subscriber::filter::{LevelFilter, Targets};
 
 /// Runs simulated clusters until it is stopped, or repeats one with the logs of all nodes.
 #[derive(Parser)]
@@ -32,18 +33,23 @@ struct Options {
     #[arg(conflicts_with = "Campaign")]
     seed: Option<u64>,
     /// Log levels, such as `info,ottla_replica=debug`. `ottla_simulator=trace` shows the file calls.
-    #[arg(long, default_value = "info", requires = "seed")]
+    #[arg(long, default_value = "info", value_parser = parse_levels, requires = "seed", conflicts_with = "Campaign")]
     log: Targets,
-    /// Copy the files of all volumes into this directory at the end.
-    #[arg(long, value_name = "DIRECTORY", requires = "seed")]
+    /// Copy the files of all volumes into this new directory at the end.
+    #[arg(
+        long,
+        value_name = "DIRECTORY",
+        requires = "seed",
+        conflicts_with = "Campaign"
+    )]
     dump: Option<PathBuf>,
     /// End the run at this simulated time, for example to dump the files.
-    #[arg(long, value_name = "SECONDS", requires = "seed")]
+    #[arg(long, value_name = "SECONDS", requires = "seed", conflicts_with = "Campaign")]
     until: Option<f64>,
     /// Run as this job of a campaign, and print only the report as JSON.
     #[arg(long, hide = true, requires = "seed")]
     job: Option<usize>,
-    #[command(flatten)]
+    #[command(flatten, next_help_heading = "Without a seed")]
     campaign: campaign::Campaign,
 }
 
@@ -52,6 +58,10 @@ fn main() -> anyhow::Result<ExitCode> {
     let Some(seed) = options.seed else {
         return options.campaign.run();
     };
+    if let Some(directory) = &options.dump {
+        std::fs::create_dir(directory)
+            .with_context(|| format!("failed to create {}", directory.display()))?;
+    }
     let until = options.until.map(Duration::try_from_secs_f64).transpose()?;
     let output = report::Output {
         seed,
@@ -59,6 +69,14 @@ fn main() -> anyhow::Result<ExitCode> {
         dump: options.dump,
     };
     simulate(output, until, options.job)
+}
+
+fn parse_levels(text: &str) -> anyhow::Result<Targets> {
+    // A misspelled level would count as the name of a module.
+    for level in text.split(',').filter(|part| !part.contains('=')) {
+        level.parse::<LevelFilter>()?;
+    }
+    Ok(text.parse()?)
 }
 
 /// Runs one seed, and ends the process.

@@ -30,9 +30,10 @@ pub fn run(seed: u64, until: Option<Duration>) -> Result<()> {
         Process::new("scenario", CLIENT_ADDRESS, Vec::new()),
     );
     kernel::with(|kernel| {
-        kernel.alarm = Some((until.unwrap_or(DURATION_MAX), || {
-            report::fail("the time limit has ended the run")
-        }))
+        kernel.alarm = Some(match until {
+            Some(time) => (time, || report::finish(None)),
+            None => (DURATION_MAX, || report::fail("the time limit has ended the run")),
+        })
     });
     // This thread has already initialized its hash keys from real randomness, so the scenario needs a new one.
     let scenario = std::thread::Builder::new().stack_size(16 << 20).spawn(move || {

@@ -76,4 +76,11 @@ seeds! {
     1488 followers_continue_inside_a_dropped_range
     1556 new_partitions_survive_a_kill_and_a_power_loss
     5031 an_interrupted_first_upload_is_deleted
+    30022 a_loss_that_another_broker_has_accepted_can_be_accepted
+    40405 a_truncation_ends_a_repair
+    41309 compaction_syncs_transaction_markers
+    43073 recovery_rebuilds_the_time_index_after_a_truncation
+    108017 the_metadata_log_rejects_a_zeroed_offset
+    111055 recovery_rejects_a_zeroed_offset
+    112048 a_new_quorum_leader_keeps_its_replicas
 }

@@ -38,6 +38,18 @@ struct Run {
     is_single_batch: bool,
 }
 
+impl Run {
+    /// Returns whether the damage before this run appears to have zeroed the high bytes of its offset.
+    fn has_zeroed_offset(&self, next_offset: Option<i64>) -> bool {
+        let zeroed =
+            |bytes: u32, next: i64| (next - (self.offsets.end - self.offsets.start)) % 256_i64.pow(bytes);
+        self.is_single_batch
+            && next_offset.is_some_and(|next| {
+                next > self.offsets.end && (1..4).any(|bytes| zeroed(bytes, next) == self.offsets.start)
+            })
+    }
+}
+
 /// A segment file and the constraints for its batches.
 pub(super) struct Scan<'a> {
     pub segment: &'a Segment,
@@ -74,13 +86,8 @@ impl Scan<'_> {
             if is_unconfirmed && self.is_uncompacted && skipped > run.positions.start - end.0 {
                 break;
             }
-            // The damaged bytes had at least one offset, so the damage reaches into the offset of this batch, usually with zeros.
             let next_offset = runs.peek().map(|next| next.offsets.start).or(self.end_offset);
-            if skipped == 0
-                && run.positions.start > end.0
-                && run.is_single_batch
-                && next_offset != Some(run.offsets.end)
-            {
+            if run.positions.start > end.0 && run.has_zeroed_offset(next_offset) {
                 continue;
             }
             // A misplaced write can leave valid batches with later offsets, so that only its end is invalid.
@@ -179,6 +186,8 @@ impl Scan<'_> {
     fn fits(&self, positioned: &PositionedBatch) -> bool {
         let (base, last) = (self.segment.base_offset(), positioned.batch.last_offset());
         (base..=last).contains(&positioned.first_offset())
+// Zeros that end inside a header leave a valid batch with offset 0.
+&& (positioned.first_offset() > 0 || positioned.position == 0)
             && i32::try_from(last - base).is_ok()
             && self.end_offset.is_none_or(|end| last < end)
     }

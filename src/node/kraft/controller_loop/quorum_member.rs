@@ -163,10 +163,14 @@ impl QuorumMember {
         });
         let mut publishing = Publishing::start(publisher)?;
         let now_ms = self.options.clock.monotonic_ms();
-        let first = self.first.clone();
+        let image = self.metadata.image();
+        // The controller listener is already open, so permissions that were revoked during the recovery must not apply.
+        let first = Arc::new(Image {
+            acls: image.acls.clone(),
+            ..Image::clone(&self.first)
+        });
         let everything = Delta::from_empty(&first);
         publishing.publish(Some((first.clone(), everything)), Vec::new(), now_ms);
-        let image = self.metadata.image();
         if image.offset > first.offset {
             let since = Delta::between(&first, &image);
             publishing.publish(Some((image, since)), Vec::new(), now_ms);

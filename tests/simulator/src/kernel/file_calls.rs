@@ -84,13 +84,18 @@ pub fn file_call<T>(
     if !is_early {
         wait();
     }
-    tracing::trace!(volume, path = location.label, "{call:?}");
+    let name = || with(|kernel| kernel.volumes[volume].name.clone());
+    tracing::trace!(volume = name(), path = location.label, "{call:?}");
     if let Some(crash) = with(|kernel| {
         kernel
             .is_crash_point(call, location)
             .then(|| kernel.caller().pending_crash)?
     }) {
-        tracing::info!(volume, path = location.label, "{crash:?} before {call:?}");
+        tracing::info!(
+            volume = name(),
+            path = location.label,
+            "{crash:?} before {call:?}"
+        );
         with(|kernel| kernel.crash(kernel.caller_id(), crash));
         block(Wait::Time, None);
     }

@@ -81,10 +81,12 @@ fn a_lowered_offset_does_not_hide_the_batches_after_an_offset_gap() {
 }
 
 #[test]
-fn a_batch_with_a_zeroed_offset_does_not_become_the_first_one() {
-    let mut bytes = [0, 2, 4, 6, 8].map(pair).concat();
-    bytes[..2 * pair(0).len() + 8].fill(0);
-    assert_eq!(recover(&bytes), (vec![(0, 6)], 10));
+fn a_batch_with_a_zeroed_offset_is_damaged() {
+    for (zeroed_bytes, damage_end) in [(6, 300), (7, 302), (8, 302)] {
+        let mut bytes: Vec<u8> = (0..310).step_by(2).flat_map(pair).collect();
+        bytes[..150 * pair(0).len() + zeroed_bytes].fill(0);
+        assert_eq!(recover(&bytes), (vec![(0, damage_end)], 310));
+    }
 }
 
 #[test]

@@ -73,7 +73,13 @@ impl RepairPlan {
             return Ok(None);
         }
         let synced = positions::read(&dir, SYNCED);
-        let scan = Scan::of(&dir, synced)?;
+        let mut scan = Scan::of(&dir, synced)?;
+        // A broker rarely syncs its log. With a damaged epoch in its last batch, it would reject each leader.
+        if !config.is_controller
+            && matches!(QuorumState::read(&dir), Ok(Some(state)) if state.leader_epoch < scan.end().epoch)
+        {
+            scan.drop_unconfirmed();
+        }
         let quorum_state = match QuorumState::restored(&dir, scan.end().epoch, config.is_controller) {
             Err(error @ QuorumStateError::Io { .. }) => return Err(error.into()),
             state => state,

@@ -178,7 +178,9 @@ impl Scan {
             start.offset <= snapshot.end_offset && self.run.is_none_or(|run| run.needed_from.is_none());
         let may_restart = is_before_needed && (adjacent.is_none() || !is_needed || epoch == snapshot.epoch);
         if self.after_run.is_some() || (continued.is_none() && !may_restart) {
-            if self.after_run.is_none() && adjacent.is_some() {
+            // The damage before a single batch may reach into its offset.
+            let follows_damage = self.has_old_damage && self.previous.is_none();
+            if self.after_run.is_none() && (adjacent.is_some() || follows_damage) {
                 self.drop_unconfirmed();
             }
             if header.next_offset() > self.end().end_offset {
@@ -212,8 +214,8 @@ impl Scan {
                 && self.segments.get(start.segment).is_some_and(starts_segment))
     }
 
-    /// Removes the last batch from the run if its epoch may be the damaged one.
-    fn drop_unconfirmed(&mut self) {
+    /// Removes the last batch from the run if its header may be the damaged one.
+    pub fn drop_unconfirmed(&mut self) {
         if let Some(run) = (self.run).filter(|run| !run.is_confirmed && run.needed_from.is_some()) {
             self.run = self.previous.take();
             self.record_after_run(run.epoch, run.end.offset);
