@@ -42,9 +42,9 @@ KEPT = {"cleanup.policy": "compact", "segment.ms": 2000, "min.cleanable.dirty.ra
 class Load(Beside):
     """The process of the clients."""
 
-    def __init__(self, ctx, nodes, topics):
+    def __init__(self, ctx, nodes, topics, protocol="consumer"):
         self.out_path = ctx.work_dir / "load.out"
-        command = java_command("-Xmx256m", "-cp", java_classes("rolling", COMPAT / "cluster" / "java"), "Load", ",".join(node.bootstrap for node in nodes), *topics)
+        command = java_command("-Xmx256m", "-cp", java_classes("rolling", COMPAT / "cluster" / "java"), "Load", ",".join(node.bootstrap for node in nodes), *topics, protocol)
         self.process = subprocess.Popen(command, stdin=subprocess.PIPE, stdout=open(self.out_path, "wb"), stderr=open(ctx.work_dir / "load.err", "wb"))  # noqa: SIM115
         ctx.processes.append(self)
         self.steps = 0
@@ -95,16 +95,16 @@ class Load(Beside):
 class Rolling:
     """A cluster with clients, whose nodes are replaced one by one."""
 
-    def __init__(self, ctx, kind="kafka", role=BOTH):
+    def __init__(self, ctx, kind="kafka", role=BOTH, release=None):
         self.ctx = ctx
-        cluster = Cluster(ctx, controllers=[kind] * len(BROKERS), role=role, settings=SETTINGS)
+        cluster = Cluster(ctx, controllers=[kind] * len(BROKERS), role=role, settings=SETTINGS, release=release)
         if role != BOTH:
             for node_id in BROKERS:
                 cluster.broker(kind, node_id, settings=SETTINGS)
         cluster.wait_for(len(BROKERS))
         self.brokers, self.controllers = cluster.brokers, cluster.controllers
         self.topics = [self._topic("written"), self._topic("copied"), self._topic("kept", KEPT)]
-        self.load = Load(ctx, self.brokers, self.topics)
+        self.load = Load(ctx, self.brokers, self.topics, "classic" if release and release < "4.0" else "consumer")
         self.wait_in_sync(self.brokers[0])
         self.load.wait_until_steady()
 
@@ -156,6 +156,22 @@ def test_there_and_back(ctx):
     for _ in range(ROUNDS):
         rolling.change(rolling.brokers, kind)
         rolling.change(rolling.brokers, "kafka")
+    rolling.end()
+
+
+@pytest.mark.slow
+@pytest.mark.ottla
+@pytest.mark.parametrize("release", ["3.3", "3.4", "3.5", "3.6", "3.7", "3.8", "3.9", "4.0", "4.1", "4.2", "4.3"])
+def test_older_release(ctx, release):
+    """Three nodes of an older release are replaced by Ottla under load, and return to that release."""
+    rolling = Rolling(ctx, release=release)
+    check = ctx.sh(os.environ["OTTLA_BIN"], "check", rolling.brokers[0].properties_path).out
+    assert f"Apache Kafka {release} or later can start" in check
+    assert ("log.message.timestamp.after.max.ms=" in check) == (release < "4.0")
+    for node in rolling.brokers:
+        node.overrides["metadata.log.max.record.bytes.between.snapshots"] = "5000"
+    rolling.change(rolling.brokers, "ottla")
+    rolling.change(rolling.brokers, "kafka")
     rolling.end()
 
 

@@ -11,6 +11,7 @@ import time
 import uuid
 from pathlib import Path
 
+import build
 from beside import PATIENCE
 from jvm import KAFKA_HOME, java_command
 from ports import free_ports
@@ -188,6 +189,9 @@ class Broker:
             done = subprocess.run([os.environ["OTTLA_BIN"], *arguments], capture_output=True, text=True, timeout=60, env={**os.environ, **self.env}, check=False)
             if done.returncode != 0:
                 raise BrokerError(f"ottla format failed\n{done.stdout}{done.stderr}")
+            return
+        if self.jars != KAFKA_HOME / "libs":
+            build.run(java_command(self.heap, "-cp", f"{self.jars}/*", "kafka.tools.StorageTool", *arguments))
             return
         result = self.tools.call("kafka-storage", arguments, b"", 60)
         if result.rc != 0:

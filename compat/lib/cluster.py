@@ -10,6 +10,7 @@ import inter_node
 from beside import PATIENCE
 from broker import BASE_PROPERTIES, START_TIMEOUT_S, Broker, BrokerError, serves
 from ports import free_ports
+from toolchains import older_kafka
 
 FIRST_CONTROLLER = 101
 # Combined nodes are brokers and controllers with ids from 1. Separate controllers have their own range of ids.
@@ -27,6 +28,16 @@ class Node(Broker):
         self.format_options = []
         if "controller" in role:
             self.format_options = [*inter_node.FORMAT_OPTIONS, *([] if cluster.is_static else ["--standalone"])]
+        if cluster.release:
+            self.jars = older_kafka(cluster.release)
+            # Several log directories need 3.8, and SCRAM needs 3.5.
+            if cluster.release >= "3.8":
+                self.log_dirs.append(self.work_dir / "data-1")
+            else:
+                self.overrides["metadata.log.dir"] = str(self.work_dir / "metadata")
+            if cluster.release < "3.5":
+                self.format_options = []
+                self.overrides.update(inter_node.WITHOUT_SCRAM)
 
     @property
     def controller(self):
@@ -63,10 +74,10 @@ class Node(Broker):
 class Cluster:
     """A cluster. The controllers are of Apache Kafka unless `kind` or `controllers` (one kind per controller) is set. With several
     controllers or `is_static`, the voters are configured in a setting, otherwise in the log. With the role BOTH, the controller is also the
-    first broker."""
+    first broker. `release` is that of an older Apache Kafka."""
 
-    def __init__(self, ctx, controllers=1, kind="kafka", role="controller", settings=None, is_static=False):
-        self.ctx = ctx
+    def __init__(self, ctx, controllers=1, kind="kafka", role="controller", settings=None, is_static=False, release=None):
+        self.ctx, self.release = ctx, release
         self.authority = inter_node.Authority(ctx.work_dir, ctx.unique("authority"))
         kinds = [kind] * controllers if isinstance(controllers, int) else controllers
         self.is_static = is_static or len(kinds) > 1

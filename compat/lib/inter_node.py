@@ -8,6 +8,9 @@ PLAIN = "org.apache.kafka.common.security.plain.PlainLoginModule required"
 SCRAM = "org.apache.kafka.common.security.scram.ScramLoginModule required"
 # Options for formatting a controller.
 FORMAT_OPTIONS = ("--add-scram", f"SCRAM-SHA-512=[name={USER},password={PASSWORD}]")
+# Changes of `settings` for releases without SCRAM.
+WITHOUT_SCRAM = {"listener.name.internal.sasl.enabled.mechanisms": "PLAIN", "sasl.mechanism.inter.broker.protocol": "PLAIN",
+                 "listener.name.internal.plain.sasl.jaas.config": f'{PLAIN} username="{USER}" password="{PASSWORD}" user_{USER}="{PASSWORD}";'}
 
 
 class Authority:

@@ -34,7 +34,7 @@ final class Group {
 
     /** Runs one member. */
     void read() {
-        try (KafkaConsumer<String, String> consumer = clients.consumer(Map.of("group.id", "group-" + protocol, "group.protocol", protocol))) {
+        try (KafkaConsumer<String, String> consumer = clients.consumer(Map.of("group.id", "group-" + topic, "group.protocol", protocol))) {
             consumer.subscribe(List.of(topic));
             while (!isDone()) {
                 ConsumerRecords<String, String> records = consumer.poll(Duration.ofMillis(100));

@@ -6,8 +6,8 @@ import java.util.List;
 import java.util.Map;
 
 /**
- * Clients with default settings that run while the brokers are replaced, and check every response. Arguments: BOOTSTRAP WRITTEN COPIED KEPT.
- * The last three are existing topics; KEPT is compacted.
+ * Clients with default settings that run while the brokers are replaced, and check every response. Arguments: BOOTSTRAP WRITTEN COPIED KEPT
+ * PROTOCOL. The topics must exist; KEPT is compacted. The group that reads COPIED uses PROTOCOL.
  *
  * <p>A line on stdin ends a step, and prints the longest time without progress for each kind of client. The line "end" stops the clients and
  * verifies all topics. An output line "fault ..." reports an error. A line "recreated producer ..." is an error only if all brokers are Ottla.
@@ -21,7 +21,7 @@ public final class Load {
         Writer writer = new Writer(clients, args[1], args[3]);
         Copier copier = new Copier(clients, args[1], args[2], writer);
         Group classic = new Group(clients, "classic", args[1], writer);
-        Group consumer = new Group(clients, "consumer", args[2], writer);
+        Group consumer = new Group(clients, args[4], args[2], writer);
         List<Thread> threads = new ArrayList<>();
         threads.add(start("writer", writer::work));
         threads.add(start("copier", copier::work));

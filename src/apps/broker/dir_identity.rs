@@ -10,7 +10,7 @@ use ottla_config::{BrokerConfig, SettingError};
 use ottla_kraft::lifecycle::previous_broker_epoch;
 use ottla_metadata::Image;
 use ottla_replica::startup::incomplete_eligible_replica;
-use ottla_storage::dirs::Owner;
+use ottla_storage::dirs::{IMPORT_JOURNAL, Owner};
 use ottla_storage::names::{PartitionDirName, file_name};
 use ottla_storage::{StorageError, read_topic_id};
 use tracing::warn;
@@ -39,9 +39,9 @@ pub(super) fn check(config: &BrokerConfig) -> Result<(), BrokerError> {
         }
         // Reject directories of a ZooKeeper-based broker. Without a metadata log, all their partitions would be unknown
         // and be treated as stray replicas.
-        if owner.is_of_zookeeper && !metadata_log.exists() {
+        if owner.is_of_zookeeper && (!metadata_log.exists() || dir.join(IMPORT_JOURNAL).exists()) {
             return Err(BrokerError::Storage(StorageError::Directory(format!(
-                "{} belongs to a ZooKeeper-based broker (version 0 in meta.properties). Migrate the cluster to KRaft first, with a release of Apache Kafka before 4.0",
+                "{} belongs to a ZooKeeper-based broker (version 0 in meta.properties). Run `ottla zookeeper import` first, or again if it was interrupted",
                 dir.display()
             ))));
         }

@@ -30,6 +30,7 @@ mod net_limits;
 mod peer_settings;
 mod preflight;
 mod readiness;
+mod releases;
 mod test_controls;
 mod tiering;
 

@@ -25,7 +25,7 @@ use ottla_tasks::spawn_blocking;
 use ottla_tier::{RemoteStore, check_metadata_topic};
 
 use super::peer_settings::to_controllers;
-use super::{BrokerError, dir_identity, endpoints, inter_node_access, open_listener_security};
+use super::{BrokerError, dir_identity, endpoints, inter_node_access, open_listener_security, releases};
 
 /// Result of a dry run of startup.
 #[derive(Debug, Default)]
@@ -35,7 +35,8 @@ pub struct Preflight {
     /// Reasons why the node would start, but could not work with other nodes that are configured like it.
     pub problems: Vec<String>,
     pub warnings: Vec<String>,
-    /// Checks that were skipped, because the files of this node do not have the necessary information.
+    /// Checks that were skipped, because the files of this node do not have the necessary information, and
+    /// the changes for a cluster of an older release.
     pub notes: Vec<String>,
     /// Results of the successful checks of other systems.
     pub confirmations: Vec<String>,
@@ -46,12 +47,13 @@ pub(super) fn check_before_writing(config: &BrokerConfig) -> Result<(), BrokerEr
     check_directories(config)?;
     // Check for tiered topics early only if this node is the only voter; otherwise the stored metadata may be stale.
     // Recovery handles an unreadable metadata log. The replicas are checked again before they are loaded.
-    if config.is_broker
-        && config.is_controller
+    if config.is_controller
         && let Ok(stored) = StoredMetadata::read(config)
-        && voters(config, &stored.image).all(|id| id == config.node_id)
     {
-        tiered::check_directories(config, &stored.image)?;
+        stored.image.check_for_controller().map_err(OpenError::from)?;
+        if config.is_broker && voters(config, &stored.image).all(|id| id == config.node_id) {
+            tiered::check_directories(config, &stored.image)?;
+        }
     }
     Ok(())
 }
@@ -87,18 +89,45 @@ impl Preflight {
                 };
             }
         };
+        if let Some(stored) = stored
+            .as_ref()
+            .filter(|stored| !stored.is_new && preflight.refusals.is_empty())
+        {
+            preflight
+                .confirmations
+                .push(releases::compatible_releases(&stored.image));
+        }
+        preflight.check_with(config, stored).await
+    }
+
+    /// Like [`Self::run`], for a node that will get this metadata from an import. Its directories are not checked.
+    pub async fn run_for_import(config: &Arc<BrokerConfig>, image: Image) -> Self {
+        let mut preflight = Self::default();
+        preflight.passed(to_controllers(config));
+        preflight
+            .check_with(config, Some(StoredMetadata { image, is_new: false }))
+            .await
+    }
+
+    async fn check_with(mut self, config: &Arc<BrokerConfig>, stored: Option<StoredMetadata>) -> Self {
+        if let Some(stored) = stored
+            .as_ref()
+            .filter(|stored| !stored.is_new && config.is_broker)
+        {
+            self.notes.extend(releases::changes(config, &stored.image));
+        }
         let image = Arc::new(
             stored
                 .as_ref()
                 .map_or_else(Image::empty, |stored| stored.image.clone()),
         );
-        preflight.check_remote_storage(config, &image).await;
+        self.check_remote_storage(config, &image).await;
         let clock: Arc<dyn Clock> = Arc::new(SystemClock);
         let opened = open_listener_security(config, image, &clock).await;
-        if let Some((security, _)) = preflight.passed(opened) {
-            inter_node_access::check(config, stored.as_ref(), &security.tls, &mut preflight);
+        if let Some((security, _)) = self.passed(opened) {
+            inter_node_access::check(config, stored.as_ref(), &security.tls, &mut self);
         }
-        preflight
+        self
     }
 
     async fn check_remote_storage(&mut self, config: &Arc<BrokerConfig>, image: &Image) {
@@ -144,6 +173,7 @@ impl Preflight {
         let stored = self.passed(StoredMetadata::read(config).map_err(OpenError::from))?;
         let image = &stored.image;
         if let Some(controllers) = controllers.filter(|_| config.is_controller) {
+            self.passed(image.check_for_controller().map_err(OpenError::from));
             let endpoints = endpoints::registered(config, &[]).controller;
             self.passed(check_stored_voters(
                 config,

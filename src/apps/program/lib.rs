@@ -57,6 +57,7 @@ pub fn main() -> ExitCode {
         }
         Command::DumpLog(arguments) => dump_log::run(&arguments),
         Command::Check(arguments) => check::run(&arguments),
+        Command::Zookeeper(command) => command.run(),
         Command::Ready(arguments) => ready::run(&arguments),
         Command::Demo(arguments) => ottla_demo::run(&arguments),
         Command::TestCluster(arguments) => test_cluster::run(&arguments),
@@ -182,6 +183,9 @@ enum Command {
     DumpLog(dump_log::DumpLog),
     /// Check whether a node would start, and whether a running one can be reached.
     Check(serve::Serve),
+    /// Convert a cluster that uses ZooKeeper to KRaft: check, export and import.
+    #[command(subcommand, after_help = ottla_zookeeper::EXAMPLES)]
+    Zookeeper(ottla_zookeeper::Command),
     /// Check whether the broker on this machine, or another one, responds to clients.
     Ready(ready::Ready),
     /// Run a temporary cluster with fault injection for a test suite, until standard input closes.

@@ -177,7 +177,7 @@ impl Findings {
         let state = if lock_holder(directory).is_some() {
             "in use"
         } else if was_closed_cleanly(directory) {
-            "closed cleanly, Ottla and Apache Kafka can both start on it"
+            "closed cleanly"
         } else if has_no_segments(directory) {
             "formatted, not used yet"
         } else {

@@ -204,10 +204,18 @@ fn authorizer(config: &BrokerConfig) -> Option<SettingError> {
     Some(SettingError::new(authorizer::SUPER_USERS, why))
 }
 
+fn migration(config: &BrokerConfig) -> Option<SettingError> {
+    const KEY: &str = "zookeeper.metadata.migration.enable";
+    let why = "Ottla cannot copy changes to ZooKeeper. Keep the controllers on Apache Kafka until the migration is finalized";
+    (config.is_controller && config.raw_value(KEY)?.trim().eq_ignore_ascii_case("true"))
+        .then(|| SettingError::new(KEY, why))
+}
+
 /// Rejects settings that would be dangerous to accept and ignore.
 pub(super) fn refusals(config: &BrokerConfig) -> Vec<SettingError> {
     let mut problems = classes::problems(config);
     problems.extend(authorizer(config));
+    problems.extend(migration(config));
     problems.extend(group_rules::assignor_problems(config));
     problems.extend(TieredSettings::of(config).err());
     problems

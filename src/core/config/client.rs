@@ -33,7 +33,7 @@ const NODE_MECHANISM: Key<String> = keys::SASL_MECHANISM_INTER_BROKER_PROTOCOL;
 #[derive(Clone, Debug, Default)]
 pub struct ClientConfig {
     originals: BTreeMap<String, OriginalValue>,
-    java: JavaOptions,
+    pub(super) java: JavaOptions,
 }
 
 impl ClientConfig {

@@ -3,7 +3,7 @@
 use super::error::ConfigError;
 
 /// Splits `host:port`. A scheme and brackets around an IPv6 address are optional.
-pub(super) fn split_host_port(text: &str) -> Option<(&str, u16)> {
+pub fn split_host_port(text: &str) -> Option<(&str, u16)> {
     let address = text.split_once("://").map_or(text, |(_, rest)| rest);
     let (host, port) = address.rsplit_once(':')?;
     let host = host.strip_prefix('[').unwrap_or(host);
@@ -28,7 +28,7 @@ pub struct Voter {
     pub port: u16,
 }
 
-pub(super) fn parse_voter(text: &str) -> Option<Voter> {
+pub fn parse_voter(text: &str) -> Option<Voter> {
     let (id, address) = text.split_once('@')?;
     let (host, port) = split_host_port(address)?;
     Some(Voter {

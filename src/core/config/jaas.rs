@@ -21,6 +21,8 @@ pub(super) enum LoginModule {
     Scram,
     OAuthBearer,
     Kerberos,
+    /// Only for ZooKeeper.
+    Digest,
 }
 
 impl LoginModule {
@@ -52,6 +54,7 @@ const MODULES: [(&str, LoginModule); 4] = [
         LoginModule::Kerberos,
     ),
 ];
+const DIGEST_MODULE: &str = "org.apache.zookeeper.server.auth.DigestLoginModule";
 const FLAGS: &[&str] = &["required", "requisite", "sufficient", "optional"];
 
 /// Options by name. The type does not implement `Debug`, because options contain passwords.
@@ -144,8 +147,9 @@ impl Sections {
                     name: name.clone(),
                     source: Box::new(source),
                 })?;
-                // Skip unsupported modules. The file can contain modules for other services, such as ZooKeeper.
-                modules.extend(known(&class).map(|module| (module, options)));
+                // Skip unsupported modules. The file can contain modules for other services.
+                let digest = (class == DIGEST_MODULE).then_some(LoginModule::Digest);
+                modules.extend(known(&class).or(digest).map(|module| (module, options)));
             }
             tokens.sign(';', &format!("after section {name}"))?;
             if sections.insert(name.clone(), modules).is_some() {
@@ -153,6 +157,10 @@ impl Sections {
             }
         }
         Ok(Self(sections))
+    }
+
+    pub fn first(&self, section: &str) -> Option<&(LoginModule, Options)> {
+        self.0.get(section)?.first()
     }
 
     /// Returns the options of a module for a listener. The listener's own section takes precedence over `KafkaServer`.

@@ -73,6 +73,18 @@ impl JavaOptions {
         self.properties.get(name).map(String::as_str)
     }
 
+    /// Returns the first supported module in a section of the JAAS file.
+    pub fn first_login_module(&self, section: &str) -> Result<Option<&(LoginModule, Options)>, SettingError> {
+        let Some(file) = &self.login_file else {
+            return Ok(None);
+        };
+        let sections = file
+            .sections
+            .as_ref()
+            .map_err(|why| SettingError::new(LOGIN_FILE, format!("{}: {why}", file.path)))?;
+        Ok(sections.first(section))
+    }
+
     /// Returns the trust store of the JVM, which applies where the settings name none.
     pub fn truststore(&self) -> Option<StoreLocation> {
         Some(StoreLocation::Java {

@@ -6,7 +6,8 @@
 //! startup configuration), `startup_warnings`, `listeners`, [`tls`], [`sasl`], `peer_connections` (connections to
 //! other nodes), `authorizer`, `console`, `check` (rules that involve several keys), [`effective`] (the file with
 //! dynamic values), [`describe`] (DescribeConfigs), [`alter`] (validation of changes), `client`
-//! (the configuration of clients), [`tiered`], [`balancer`] (settings and state of the balancer).
+//! (the configuration of clients), [`tiered`], [`balancer`] (settings and state of the balancer), [`releases`] and
+//! [`zookeeper`] (older releases).
 //!
 //! Precedence, highest first: the topic's or group's own value, the dynamic value of this broker, the dynamic
 //! cluster-wide default, the file, the default.
@@ -38,6 +39,7 @@ mod listeners;
 mod peer_connections;
 pub mod properties;
 pub mod providers;
+pub mod releases;
 pub mod sasl;
 mod settings;
 mod startup_warnings;
@@ -48,6 +50,7 @@ mod test_config;
 pub mod tiered;
 pub mod tls;
 mod value;
+pub mod zookeeper;
 
 pub use authorizer::{ANONYMOUS, AuthorizerSettings};
 pub use broker::{BrokerConfig, ContainerSettings, Source, StartError};

@@ -7,6 +7,7 @@ use super::broker::{BrokerConfig, OriginalValue, ValueLocation, definition};
 use super::def::{ConfigDef, Support};
 use super::keys::{self, Key};
 use super::providers::Environment;
+use super::releases::removal_warning;
 use super::settings::Settings;
 use super::suggestions;
 use super::tiered;
@@ -51,6 +52,10 @@ pub(super) fn of(originals: &BTreeMap<String, OriginalValue>) -> StartupWarnings
             if !REPORTERS.contains(&key.as_str()) {
                 continue;
             }
+        }
+        if let Some(warning) = removal_warning(key, &entry.value, |key| originals.contains_key(key)) {
+            warnings.push(format!("{}: {warning}", entry.location));
+            continue;
         }
         match definition(key) {
             Some(def) if def.support == Support::Used || !differs(def, &entry.value) => {}

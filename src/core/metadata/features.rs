@@ -26,6 +26,15 @@ pub struct SupportedFeature {
 }
 
 impl SupportedFeature {
+    /// Returns the first metadata version whose release supports `level` in production.
+    pub fn supported_since(&self, level: i16) -> Option<MetadataVersion> {
+        let first = self
+            .defaults
+            .iter()
+            .find(|(_, default)| (1..=*default).contains(&level));
+        first.map(|(since, _)| MetadataVersion(*since))
+    }
+
     /// Returns the level in a new cluster with `metadata_version`.
     pub fn default_level(&self, metadata_version: MetadataVersion) -> i16 {
         if self.name == METADATA_VERSION {
@@ -111,6 +120,26 @@ impl MetadataVersion {
         };
         let at = Self::NAMES.iter().rposition(|name| matches(name))?;
         i16::try_from(at).ok().map(|at| Self(at + Self::MIN.0))
+    }
+
+    /// Returns the release of Apache Kafka that has introduced this version, such as `3.9`.
+    pub fn release(self) -> String {
+        self.to_string().split('-').take(1).collect()
+    }
+
+    /// Nodes may run Apache Kafka 3, which has the migration from ZooKeeper and the topic settings that 4.0 has removed.
+    pub fn is_of_release_3(self) -> bool {
+        self.0 < 22
+    }
+
+    /// All nodes can read version 4 of committed offsets.
+    pub fn has_topic_ids_in_offsets(self) -> bool {
+        self.0 >= 9
+    }
+
+    /// All nodes know the configs of client metrics (KIP-714).
+    pub fn has_client_metrics(self) -> bool {
+        self.0 >= 15
     }
 
     pub fn register_broker_version(self) -> i16 {

@@ -4,6 +4,7 @@ use crate::features::METADATA_VERSION;
 use crate::image::Image;
 use crate::records::{
     ConfigRecord, FeatureLevelRecord, ProducerIdsRecord, Record, TopicRecord, UserScramCredentialRecord,
+    ZkMigrationStateRecord,
 };
 
 impl Image {
@@ -11,6 +12,7 @@ impl Image {
     /// in memory together.
     pub fn records(&self) -> impl Iterator<Item = Record> {
         self.feature_records()
+            .chain(self.migration_record())
             .chain(self.node_records())
             .chain(self.topic_records())
             .chain(self.setting_records())
@@ -27,6 +29,12 @@ impl Image {
             let name = name.to_owned();
             FeatureLevelRecord { name, feature_level }.into()
         })
+    }
+
+    fn migration_record(&self) -> Option<Record> {
+        let zk_migration_state = self.zk_migration_state;
+        (zk_migration_state != 0 && self.features.metadata_version().is_of_release_3())
+            .then(|| ZkMigrationStateRecord { zk_migration_state }.into())
     }
 
     fn node_records(&self) -> impl Iterator<Item = Record> {
@@ -56,7 +64,11 @@ impl Image {
     }
 
     fn setting_records(&self) -> impl Iterator<Item = Record> {
-        let configs = self.configs.iter().flat_map(|(resource, values)| {
+        let removed = self
+            .configs
+            .removed()
+            .filter(|_| self.features.metadata_version().is_of_release_3());
+        let configs = self.configs.iter().chain(removed).flat_map(|(resource, values)| {
             values.iter().map(|(name, value)| {
                 Record::from(ConfigRecord {
                     resource_type: resource.kind.code(),

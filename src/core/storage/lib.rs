@@ -36,7 +36,7 @@ mod next_read;
 pub mod offset_index;
 pub mod offset_map;
 mod partition_dir;
-mod partition_metadata;
+pub mod partition_metadata;
 pub mod producer_state;
 pub mod quarantine;
 mod reads;

@@ -51,7 +51,8 @@ pub(crate) fn write(disk: &Disk, dir: &Path, topic_id: Uuid, durability: Durabil
     disk.replace_with(&dir.join(FILE_NAME), text_of(topic_id).as_bytes(), durability)
 }
 
-fn text_of(topic_id: Uuid) -> String {
+/// Returns the content of the file.
+pub fn text_of(topic_id: Uuid) -> String {
     format!("version: 0\ntopic_id: {}", uuid_to_string(topic_id))
 }
 

@@ -31,7 +31,7 @@ use ottla_metadata::controller::{
 use ottla_metadata::image::Partition;
 use ottla_wire::header::{RequestHeader, ResponseHeader};
 use ottla_wire::messages::broker_heartbeat::BrokerHeartbeatRequest;
-use ottla_wire::{PeerRequest, peer_call};
+use ottla_wire::{PeerRequest, WireError, peer_call};
 
 use super::PeerError;
 use super::active_controller::ActiveController;
@@ -160,14 +160,18 @@ impl ActiveController {
         changes: &[AlterPartition],
         limit: Duration,
     ) -> Result<Vec<AlterPartitionResult>, ErrorCode> {
-        let request = AlterPartitionRequest::default()
-            .with_broker_id(BrokerId(broker_id))
-            .with_broker_epoch(broker_epoch)
-            .with_topics(isr_topics(changes));
+        let request = IsrChanges {
+            broker_id,
+            broker_epoch,
+            changes,
+        };
         let response = self
             .call_until_response(&request, limit, |response| response.error_code)
             .await;
-        let response = response.map_err(|error| transport_problem(error).code)?;
+        let response = response.map_err(|error| {
+            tracing::warn!(%error, "failed to send ISR changes to the controller");
+            ErrorCode::NotController
+        })?;
         error(response.error_code).into_result()?;
         Ok(changes.iter().map(|change| altered(&response, change)).collect())
     }
@@ -323,7 +327,28 @@ pub(super) fn created(result: CreatableTopicResult) -> (String, Result<CreatedTo
     (result.name.to_string(), outcome)
 }
 
-fn isr_topics(changes: &[AlterPartition]) -> Vec<IsrTopic> {
+/// AlterPartition in either version. Controllers of Apache Kafka 3.3 and 3.4 lack version 3, which has the broker epochs.
+struct IsrChanges<'a> {
+    broker_id: i32,
+    broker_epoch: i64,
+    changes: &'a [AlterPartition],
+}
+
+impl PeerRequest for IsrChanges<'_> {
+    const KEY: i16 = AlterPartitionRequest::KEY;
+    const VERSION_MAX: i16 = AlterPartitionRequest::VERSION_MAX;
+    type Response = AlterPartitionResponse;
+
+    fn write_body(&self, version: i16, frame: &mut BytesMut) -> Result<(), WireError> {
+        AlterPartitionRequest::default()
+            .with_broker_id(BrokerId(self.broker_id))
+            .with_broker_epoch(self.broker_epoch)
+            .with_topics(isr_topics(self.changes, version))
+            .write_body(version, frame)
+    }
+}
+
+fn isr_topics(changes: &[AlterPartition], version: i16) -> Vec<IsrTopic> {
     let mut topics: BTreeMap<Uuid, Vec<IsrPartition>> = BTreeMap::new();
     for change in changes {
         let isr = change.isr.iter().map(|member| {
@@ -334,9 +359,12 @@ fn isr_topics(changes: &[AlterPartition]) -> Vec<IsrTopic> {
         let partition = IsrPartition::default()
             .with_partition_index(change.partition_id)
             .with_leader_epoch(change.leader_epoch)
-            .with_new_isr_with_epochs(isr.collect())
             .with_leader_recovery_state(change.leader_recovery)
             .with_partition_epoch(change.partition_epoch);
+        let partition = match version {
+            3.. => partition.with_new_isr_with_epochs(isr.collect()),
+            _ => partition.with_new_isr(isr.map(|member| member.broker_id).collect()),
+        };
         topics.entry(change.topic_id).or_default().push(partition);
     }
     let topic = |(topic_id, partitions)| {

@@ -15,7 +15,7 @@
 //! [`http_client`], `oauth_token` and `kerberos_tickets` (credentials of this node), [`active_controller`],
 //! `controller_calls`, [`brokers`], [`quorum`] (votes), [`fetch`] with [`fetch_session`], [`list_offsets`],
 //! [`fetch_snapshot`], [`transactions`], [`share_group_state`], `produce`, [`failure_log`], `transport` and `in_process`
-//! (requests without a connection of their own), `memory`.
+//! (requests without a connection of their own), `memory`, [`zookeeper`].
 
 pub mod active_controller;
 pub mod brokers;
@@ -44,6 +44,7 @@ mod tests;
 mod traffic;
 pub mod transactions;
 mod transport;
+pub mod zookeeper;
 
 pub use controller_calls::Client;
 pub use error::{LoginError, PeerError};

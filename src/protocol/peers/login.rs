@@ -35,10 +35,10 @@ const HANDSHAKE_VERSION: i16 = 1;
 /// Credentials of this node.
 pub(super) struct PeerCredentials {
     mechanism: SaslMechanism,
-    secret: PeerSecret,
+    pub secret: PeerSecret,
 }
 
-enum PeerSecret {
+pub(super) enum PeerSecret {
     Plain(User),
     Scram(Mechanism, User),
     /// SCRAM login with a delegation token. The user name is the token id.
@@ -47,9 +47,9 @@ enum PeerSecret {
     Ticket(KerberosTickets),
 }
 
-struct User {
-    name: String,
-    password: String,
+pub(super) struct User {
+    pub name: String,
+    pub password: String,
 }
 
 impl PeerCredentials {

@@ -10,6 +10,7 @@ use kafka_protocol::messages::add_partitions_to_txn_request::{
 use kafka_protocol::messages::{AddPartitionsToTxnRequest, ProducerId, TopicName, TransactionalId};
 use kafka_protocol::protocol::StrBytes;
 use ottla_base::{ErrorCode, TopicPartition};
+use ottla_wire::WireError;
 use ottla_wire::messages::write_txn_markers::{
     WritableTxnMarker, WritableTxnMarkerTopic, WriteTxnMarkersRequest,
 };
@@ -97,7 +98,14 @@ impl Peer {
             .with_verify_only(!open.adds_partitions)
             .with_topics(by_topic(partitions).into_iter().map(topic).collect());
         let request = AddPartitionsToTxnRequest::default().with_transactions(vec![transaction]);
-        let response = self.call(&request, limit).await?;
+        let response = match self.call(&request, limit).await {
+            // Coordinators before Apache Kafka 3.6 lack version 4, and cannot verify a transaction (KIP-890).
+            Err(PeerError::Wire {
+                source: WireError::Unencodable(_),
+                ..
+            }) if !open.adds_partitions => return Ok(vec![ErrorCode::None; partitions.len()]),
+            response => response?,
+        };
         let transactions = response.results_by_transaction.into_iter();
         let topics = transactions.flat_map(|transaction| transaction.topic_results);
         let codes = topics.flat_map(|topic| {

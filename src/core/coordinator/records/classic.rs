@@ -56,9 +56,11 @@ record_schema! {
 }
 
 impl OffsetCommitValue {
-    /// Returns the version to write. Only version 1 has a field for an explicit expiration time.
+    /// Returns the version to write. Only version 1 has a field for an explicit expiration time, and only version 4
+    /// for the topic id.
     pub(super) fn written_version(&self) -> i16 {
         match self.expire_timestamp {
+            -1 if self.topic_id.is_nil() => 3,
             -1 => 4,
             _ => 1,
         }

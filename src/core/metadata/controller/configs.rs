@@ -136,6 +136,13 @@ fn alter_resource(
 ) -> Result<Vec<Record>, Problem> {
     refuse_name(resource)?;
     refuse_unsupported_cordon(image, resource, &changes)?;
+    if !image.features.has_configs_of(resource.kind) && changes.iter().any(|(_, value)| value.is_some()) {
+        let version = image.features.metadata_version();
+        return Err(Problem::new(
+            ErrorCode::UnsupportedVersion,
+            format!("Configs of this resource type require a later metadata.version than {version}."),
+        ));
+    }
     let before: BTreeMap<&str, &str> = pairs(image, resource).collect();
     let mut own = before.clone();
     for (key, value) in &changes {

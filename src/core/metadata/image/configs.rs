@@ -3,8 +3,8 @@
 use imbl::OrdMap;
 use ottla_config::Scope;
 use ottla_config::balancer::{self, Directive};
+use ottla_config::releases::REMOVED_TOPIC_KEYS;
 
-use super::ImageError;
 use crate::delta::Delta;
 use crate::records::ConfigRecord;
 
@@ -72,6 +72,7 @@ impl ConfigResource {
 #[derive(Clone, Debug, Default, PartialEq)]
 pub struct Configs {
     resources: OrdMap<ConfigResource, OrdMap<String, String>>,
+    removed: OrdMap<ConfigResource, OrdMap<String, String>>,
     none: OrdMap<String, String>,
 }
 
@@ -115,16 +116,32 @@ impl Configs {
             .map(|(resource, values)| (resource.name.as_str(), values))
     }
 
-    pub(super) fn apply(&mut self, record: &ConfigRecord, delta: &mut Delta) -> Result<(), ImageError> {
-        let kind = ConfigKind::from_code(record.resource_type)
-            .ok_or(ImageError::UnknownConfigKind(record.resource_type))?;
+    /// Returns the configs of topics that release 4.0 has removed. They have no effect, and are kept for a return to release 3.
+    pub fn removed(&self) -> impl Iterator<Item = (&ConfigResource, &OrdMap<String, String>)> {
+        self.removed.iter()
+    }
+
+    pub(super) fn apply(&mut self, record: &ConfigRecord, delta: &mut Delta) {
+        // Release 3 writes the types that it does not know as 0.
+        let Some(kind) = ConfigKind::from_code(record.resource_type) else {
+            return tracing::warn!(
+                resource = record.resource_name,
+                key = record.name,
+                "ignored a config with an unknown resource type"
+            );
+        };
         // The log may contain keys that later releases have removed, such as `message.format.version`. They would fail the
         // validation of every change (KAFKA-19851). Listeners and plugins define further keys of brokers, so these are kept.
-        if kind != ConfigKind::Broker && ottla_config::find(kind.scope(), &record.name).is_none() {
-            return Ok(());
-        }
+        let resources =
+            if kind == ConfigKind::Broker || ottla_config::find(kind.scope(), &record.name).is_some() {
+                &mut self.resources
+            } else if kind == ConfigKind::Topic && REMOVED_TOPIC_KEYS.contains(&record.name.as_str()) {
+                &mut self.removed
+            } else {
+                return;
+            };
         let resource = ConfigResource::new(kind, record.resource_name.as_str());
-        let values = self.resources.entry(resource.clone()).or_default();
+        let values = resources.entry(resource.clone()).or_default();
         match &record.value {
             Some(value) => {
                 values.insert(record.name.clone(), value.clone());
@@ -134,15 +151,15 @@ impl Configs {
             }
         }
         if values.is_empty() {
-            self.resources.remove(&resource);
+            resources.remove(&resource);
         }
         if kind != ConfigKind::Broker || !balancer::is_key(&record.name) {
             delta.configs.insert(resource);
         }
-        Ok(())
     }
 
     pub(super) fn remove_topic(&mut self, name: &str) {
         self.resources.remove(&ConfigResource::topic(name));
+        self.removed.remove(&ConfigResource::topic(name));
     }
 }

@@ -2,9 +2,12 @@
 
 use imbl::OrdMap;
 
-use super::ImageError;
+use super::{ConfigKind, ImageError};
 use crate::delta::Delta;
-use crate::features::{self, ELR_VERSION, KRAFT_VERSION, METADATA_VERSION, MetadataVersion};
+use crate::features::{
+    self, ELR_VERSION, GROUP_VERSION, KRAFT_VERSION, METADATA_VERSION, MetadataVersion, SHARE_VERSION,
+    STREAMS_VERSION,
+};
 use crate::records::FeatureLevelRecord;
 
 /// The cluster's finalized features.
@@ -31,6 +34,30 @@ impl Features {
             .map_or(MetadataVersion::MIN, |level| MetadataVersion(*level))
     }
 
+    /// Returns the oldest release of Apache Kafka that supports all levels in production, such as `3.9`.
+    pub fn oldest_release(&self) -> String {
+        let versions = features::SUPPORTED
+            .iter()
+            .filter_map(|feature| feature.supported_since(self.level(feature.name)));
+        versions
+            .fold(self.metadata_version(), MetadataVersion::max)
+            .release()
+    }
+
+    /// Returns whether all nodes know the configs of this type. Older releases damage them in their snapshots.
+    pub fn has_configs_of(&self, kind: ConfigKind) -> bool {
+        match kind {
+            ConfigKind::Topic | ConfigKind::Broker => true,
+            ConfigKind::ClientMetrics => self.metadata_version().has_client_metrics(),
+            ConfigKind::Group => {
+                !self.metadata_version().is_of_release_3()
+                    || [GROUP_VERSION, SHARE_VERSION, STREAMS_VERSION]
+                        .iter()
+                        .any(|name| self.level(name) > 0)
+            }
+        }
+    }
+
     pub fn is_elr_enabled(&self) -> bool {
         self.level(ELR_VERSION) > 0 && self.metadata_version().has_elr()
     }
@@ -55,6 +82,9 @@ impl Features {
         if level == 0 {
             self.levels.remove(&record.name);
             return Ok(());
+        }
+        if record.name == METADATA_VERSION && level < MetadataVersion::MIN.0 {
+            return Err(ImageError::BeforeRelease33);
         }
         let supported = features::find(&record.name).is_some_and(|f| (f.min..=f.max).contains(&level));
         if !supported {

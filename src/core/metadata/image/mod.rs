@@ -46,8 +46,16 @@ pub enum ImageError {
     },
     #[error("topic {0} already exists")]
     DuplicateTopic(String),
-    #[error("unknown config resource type {0}")]
-    UnknownConfigKind(i8),
+    #[error(
+        "the metadata is from Apache Kafka 3.2 or older. With a release from 3.3 to 3.9, upgrade metadata.version to 3.3 or later, and \
+         wait for the next metadata snapshot"
+    )]
+    BeforeRelease33,
+    #[error(
+        "the migration from ZooKeeper is not finalized, and Ottla cannot copy changes to ZooKeeper. Keep the controllers on Apache \
+         Kafka until it is finalized; brokers can already run Ottla"
+    )]
+    MigrationInProgress,
     #[error(
         "the cluster's {name} is {level}, and this version of Ottla supports {}",
         supported_levels(name)
@@ -83,6 +91,8 @@ pub struct Image {
     pub client_quotas: ClientQuotas,
     /// First producer id that is not allocated yet; `None` before the first block.
     pub next_producer_id: Option<i64>,
+    /// See [`ZkMigrationStateRecord`](crate::records::ZkMigrationStateRecord).
+    pub zk_migration_state: i8,
     pub acls: Acls,
     pub scram: Scram,
     pub delegation_tokens: OrdMap<String, Arc<DelegationTokenRecord>>,
@@ -98,6 +108,17 @@ impl Image {
             epoch: -1,
             ..Self::default()
         }
+    }
+
+    /// Fails if a controller of Ottla must not continue this log.
+    pub fn check_for_controller(&self) -> Result<(), ImageError> {
+        if self.features.is_empty() && !self.brokers.is_empty() {
+            return Err(ImageError::BeforeRelease33);
+        }
+        if matches!(self.zk_migration_state, 1 | 2) && self.features.metadata_version().is_of_release_3() {
+            return Err(ImageError::MigrationInProgress);
+        }
+        Ok(())
     }
 
     /// Returns the state of a partition by topic name.
@@ -134,7 +155,7 @@ impl Image {
             Record::Partition(r) => self.topics.put_partition(r, delta)?,
             Record::PartitionChange(r) => self.topics.change_partition(r, delta)?,
             Record::ClearElr(r) => self.topics.clear_elr(r, delta)?,
-            Record::Config(r) => self.configs.apply(r, delta)?,
+            Record::Config(r) => self.configs.apply(r, delta),
             Record::ClientQuota(r) => self.client_quotas.apply(r, delta),
             Record::ProducerIds(r) => self.next_producer_id = Some(r.next_producer_id),
             Record::AccessControlEntry(_) | Record::RemoveAccessControlEntry(_) => {
@@ -151,7 +172,8 @@ impl Image {
                 self.delegation_tokens.remove(&r.token_id);
                 delta.delegation_tokens = true;
             }
-            Record::NoOp(_) | Record::ZkMigrationState(_) => {}
+            Record::ZkMigrationState(r) => self.zk_migration_state = r.zk_migration_state,
+            Record::NoOp(_) => {}
             Record::BeginTransaction(_) => return Err(ImageError::TransactionAlreadyOpen),
             Record::EndTransaction(_) | Record::AbortTransaction(_) => {
                 return Err(ImageError::NoOpenTransaction(record.name()));

@@ -6,8 +6,9 @@ record_schema! {
     /// Written when the log is idle, so that nodes can detect that they are up to date.
     pub struct NoOpRecord: versions 0..=0, flexible 0.. {}
 
-    /// State of a migration from ZooKeeper, in old logs. Ignored.
+    /// State of a migration from ZooKeeper (KIP-866).
     pub struct ZkMigrationStateRecord: versions 0..=0, flexible 0.. {
+        /// 0 none, 1 in progress, 2 waiting for the brokers, 3 finalized.
         zk_migration_state: i8;
     }
 

@@ -15,7 +15,8 @@ use crate::error::{Result, StorageError};
 
 const FILE_NAME: &str = ".lock";
 
-pub(super) struct DirLock {
+/// The lock of a log directory.
+pub struct DirLock {
     file: File,
     path: PathBuf,
 }

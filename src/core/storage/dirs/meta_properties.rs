@@ -12,6 +12,8 @@ use crate::disk::Disk;
 use crate::error::{Result, StorageError};
 
 pub const FILE_NAME: &str = "meta.properties";
+/// The file in which `ottla zookeeper import` lists its changes. The import is complete when `meta.properties` has version 1.
+pub const IMPORT_JOURNAL: &str = "zookeeper-import.json";
 
 /// Identity shared by all log directories of a node.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -61,15 +63,25 @@ impl MetaProperties {
             )));
         };
         if !fields.has_directory_id {
-            fields.meta.write(disk)?;
+            // A broker in a migration may return to ZooKeeper, which requires version 0.
+            fields.meta.write_version(disk, fields.is_of_zookeeper)?;
         }
         Ok(fields.meta)
     }
 
     /// Writes the file into the directory of `disk`.
     pub fn write(&self, disk: &Disk) -> Result<()> {
+        self.write_version(disk, false)
+    }
+
+    fn write_version(&self, disk: &Disk, is_of_zookeeper: bool) -> Result<()> {
+        let (node_key, version) = if is_of_zookeeper {
+            ("broker.id", 0)
+        } else {
+            ("node.id", 1)
+        };
         let text = format!(
-            "#\ncluster.id={}\ndirectory.id={}\nnode.id={}\nversion=1\n",
+            "#\ncluster.id={}\ndirectory.id={}\n{node_key}={}\nversion={version}\n",
             self.identity.cluster_id,
             ids::uuid_to_string(self.directory_id),
             self.identity.node_id

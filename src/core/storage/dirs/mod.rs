@@ -45,8 +45,8 @@ pub use clean_shutdown::was_closed_cleanly;
 pub use dir::LogDir;
 pub use inspection::Inspection;
 pub use load_all::{Assignment, LoadOptions};
-pub use lock::lock_holder;
-pub use meta_properties::{ClusterIdentity, MetaProperties, Owner, new_directory_id};
+pub use lock::{DirLock, lock_holder};
+pub use meta_properties::{ClusterIdentity, IMPORT_JOURNAL, MetaProperties, Owner, new_directory_id};
 
 /// The logs in the order of the checkpoint files.
 type Logs = RwLock<BTreeMap<TopicPartition, Arc<Log>>>;

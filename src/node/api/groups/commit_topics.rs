@@ -1,9 +1,9 @@
 //! Checks of the topics in OffsetCommit and TxnOffsetCommit requests, before the coordinator receives them.
 //!
-//! Offsets are always stored with the topic id, so that a new topic with the same name does not inherit them. Unknown
+//! Offsets are stored with the topic id, so that a new topic with the same name does not inherit them. Unknown
 //! partitions get their own error, even if the group rejects the whole commit.
 
-use ottla_base::ErrorCode;
+use ottla_base::{ErrorCode, Uuid};
 use ottla_coordinator::command::{CommitTopic, TopicErrors};
 
 use crate::Ctx;
@@ -51,6 +51,9 @@ impl CommitResults {
                 name: topic.name.clone(),
                 partitions: errors,
             });
+            if !image.features.metadata_version().has_topic_ids_in_offsets() {
+                topic.topic_id = Uuid::nil();
+            }
             if !topic.partitions.is_empty() {
                 valid.push(topic);
             }

@@ -35,6 +35,7 @@ pub(super) fn become_active(
     confirmations: Confirmations,
 ) -> Result<(Active, i64), OpenError> {
     let loaded = metadata.log.read_to_end(&metadata.loaded)?;
+    loaded.replay.image().check_for_controller()?;
     let now_ms = options.clock.now_ms();
     let was_empty = loaded.replay.image().features.is_empty();
     let served = Arc::new(LeaderLog::new(&metadata.log, start.epoch, confirmations));

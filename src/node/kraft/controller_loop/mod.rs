@@ -95,6 +95,8 @@ pub enum OpenError {
     Bootstrap(SnapshotError),
     #[error("failed to initialize the metadata log: {0}")]
     Records(#[from] Problem),
+    #[error(transparent)]
+    Image(#[from] ottla_metadata::image::ImageError),
     #[error("{0}")]
     Quorum(String),
     #[error("the controllers belong to another cluster than this node, which is formatted for {0}")]

@@ -44,7 +44,7 @@ impl StoredMetadata {
         if dir.exists() {
             replay(&dir, &mut loaded)?;
         }
-        let is_new = loaded.replay.image().features.is_empty();
+        let is_new = loaded.replay.image().features.is_empty() && loaded.replay.image().brokers.is_empty();
         if is_new {
             MetadataLog::check_levels(&dir, &bootstrap)?;
             apply_bootstrap(config, bootstrap, &mut loaded)?;

@@ -1,0 +1,220 @@
+//! `ottla zookeeper check`: runs the steps of the export, the import and the start that change nothing.
+
+use std::collections::BTreeMap;
+use std::fs;
+use std::io::Write as _;
+use std::net::TcpListener;
+use std::path::{Path, PathBuf};
+use std::sync::Arc;
+
+use anyhow::{Context as _, Result, ensure};
+use ottla_broker::Preflight;
+use ottla_config::compound_values::{Voter, parse_voter};
+use ottla_config::{ANONYMOUS, Address, AuthorizerSettings, BrokerConfig};
+use ottla_metadata::Image;
+use serde::Deserialize;
+
+use crate::findings::Findings;
+use crate::import::Import;
+use crate::new_config::{MARKER, NewConfig, endpoint, voter_list};
+use crate::old_broker::{self, OldBroker};
+use crate::records::{Conversion, brokers_with_replicas};
+use crate::znodes::{BROKERS, Znodes, parse};
+
+const FIRST_CONTROLLER_PORT: u16 = 9093;
+
+#[derive(clap::Args)]
+pub struct Check {
+    #[command(flatten)]
+    old: OldBroker,
+    /// Write the new configuration to this file instead of the standard output. It may contain passwords.
+    #[arg(long, value_name = "NEW_CONFIG")]
+    output: Option<PathBuf>,
+    /// The controllers, separated by commas; the same on all nodes. By default, three of the brokers.
+    #[arg(long, value_name = "ID@HOST:PORT", value_delimiter = ',', value_parser = |text: &str| parse_voter(text).ok_or("expected ID@HOST:PORT"))]
+    controllers: Vec<Voter>,
+    /// Create the configuration of a dedicated controller from that of a broker. Run this on the machine of the controller.
+    #[arg(long, value_name = "ID", requires = "controllers")]
+    dedicated_controller: Option<i32>,
+}
+
+#[derive(Deserialize)]
+struct Registration {
+    endpoints: Vec<String>,
+    rack: Option<String>,
+}
+
+impl Check {
+    pub async fn run(&self) -> Result<()> {
+        let (old, mut findings) = (self.old.load()?, Findings::default());
+        let (znodes, secrets) = (Znodes::read(&old).await?, old_broker::secrets(&old));
+        let node_id = self
+            .dedicated_controller
+            .map_or_else(|| old_broker::id(&old), Ok)?;
+        let Conversion {
+            cluster_id,
+            image,
+            undecoded,
+            ..
+        } = Conversion::run(&znodes, &secrets, &mut findings)?;
+        let (brokers, used) = (registrations(&znodes)?, brokers_with_replicas(&image));
+        for id in undecoded.intersection(&used) {
+            findings.note(format!("broker {id} has another password.encoder.secret. The export needs its file: --secret-from FILE"));
+        }
+        let is_broker = self.dedicated_controller.is_none();
+        ensure!(
+            is_broker || !(used.contains(&node_id) || brokers.contains_key(&node_id)),
+            "a broker has the id {node_id}"
+        );
+        let absent: Vec<_> = used.iter().filter(|id| !brokers.contains_key(id)).collect();
+        if !absent.is_empty() {
+            ensure!(
+                !self.controllers.is_empty(),
+                "the brokers {absent:?} are not running. Start them, or choose the controllers with --controllers"
+            );
+            findings.note(format!(
+                "the brokers {absent:?} have replicas, but are not running. They also need the import"
+            ));
+        }
+
+        let mut config = NewConfig::new(&fs::read(&self.old.path)?, &self.old.overrides, old)?;
+        for name in ["<default>", &node_id.to_string()] {
+            let dynamic = znodes.json(&format!("/config/brokers/{name}"));
+            findings.passed(
+                dynamic.and_then(|dynamic| config.add_dynamic(dynamic.unwrap_or_default(), &secrets)),
+            );
+        }
+        config.replace_old_settings(&mut findings);
+        let voters = if self.controllers.is_empty() {
+            choose_voters(&brokers, &config.inter_broker_listener())?
+        } else {
+            self.controllers.clone()
+        };
+        config.add_kraft(node_id, is_broker, &voters)?;
+        let scratch = tempfile::tempdir()?;
+        let path = self.write(&config.to_bytes(), scratch.path())?;
+
+        eprintln!(
+            "ok       cluster {cluster_id}: {}",
+            crate::export::summary(&image)
+        );
+        eprintln!(
+            "ok       node {node_id}; the controllers are {}",
+            voter_list(&voters)
+        );
+        match ottla_offline::config::load_for_tool(Some(&path)) {
+            Ok((config, refused)) => {
+                Import::plan(&config, &cluster_id, &image, None, &mut findings);
+                if refused.problems.is_empty() {
+                    check_start(&Arc::new(config), image, &mut findings).await;
+                }
+                findings.problems.extend(refused.problems);
+            }
+            Err(error) => findings.problems.extend(error.problems),
+        }
+        findings.report()?;
+        eprintln!("no problems found");
+        Ok(())
+    }
+
+    fn write(&self, config: &[u8], scratch: &Path) -> Result<PathBuf> {
+        let path = self
+            .output
+            .clone()
+            .unwrap_or_else(|| scratch.join("kraft.properties"));
+        let is_own = !path.exists() || String::from_utf8_lossy(&fs::read(&path)?).contains(MARKER);
+        ensure!(
+            is_own,
+            "{} exists, and is not from this command. Choose another --output",
+            path.display()
+        );
+        crate::write_private(&path, config)?;
+        if self.output.is_none() {
+            std::io::stdout().write_all(config)?;
+        }
+        Ok(path)
+    }
+}
+
+fn registrations(znodes: &Znodes) -> Result<BTreeMap<i32, Registration>> {
+    znodes
+        .below(BROKERS)
+        .map(|(id, znode)| Ok((id.parse()?, parse(znode)?)))
+        .collect::<Result<_>>()
+        .context(BROKERS)
+}
+
+/// Chooses the brokers with the lowest ids, in different racks if possible. Two voters would tolerate no more failures than one.
+fn choose_voters(brokers: &BTreeMap<i32, Registration>, inter_broker: &str) -> Result<Vec<Voter>> {
+    ensure!(
+        !brokers.is_empty(),
+        "no broker is running. Choose the controllers with --controllers"
+    );
+    let mut candidates = Vec::from_iter(brokers);
+    candidates.sort_by_key(|(id, broker)| {
+        brokers
+            .range(..**id)
+            .filter(|(_, other)| other.rack == broker.rack)
+            .count()
+    });
+    candidates.truncate(if brokers.len() < 3 { 1 } else { 3 });
+    let endpoints =
+        |broker: &Registration| Vec::from_iter(broker.endpoints.iter().filter_map(|text| endpoint(text)));
+    let used_ports: Vec<u16> = brokers
+        .values()
+        .flat_map(endpoints)
+        .map(|(_, address)| address.port)
+        .collect();
+    let mut voters: Vec<Voter> = Vec::new();
+    for (&id, broker) in candidates {
+        let found = endpoints(broker)
+            .into_iter()
+            .find(|(name, _)| name == inter_broker);
+        let (_, Address { host, .. }) =
+            found.with_context(|| format!("broker {id} has no listener {inter_broker}"))?;
+        let mut ports = (FIRST_CONTROLLER_PORT..u16::MAX).filter(|port| !used_ports.contains(port));
+        let port = ports
+            .nth(voters.iter().filter(|voter| voter.host == host).count())
+            .context("no port is free")?;
+        voters.push(Voter { id, host, port });
+    }
+    Ok(voters)
+}
+
+async fn check_start(config: &Arc<BrokerConfig>, image: Image, findings: &mut Findings) {
+    let preflight = Preflight::run_for_import(config, image).await;
+    findings
+        .notes
+        .extend([config.notices(), &preflight.warnings, &preflight.notes].concat());
+    preflight
+        .refusals
+        .iter()
+        .for_each(|refusal| findings.problem(refusal));
+    for problem in preflight.problems {
+        // The usual advice, a super user, would also apply to all clients without authentication.
+        findings.problem(if problem.contains(&format!("add {ANONYMOUS}")) {
+            "with an authorizer, the nodes must authenticate on the controller listener: see docs/operating/zookeeper.md"
+        } else {
+            &problem
+        });
+    }
+    for listener in config.listeners.controller() {
+        let host = if listener.host.is_empty() {
+            "0.0.0.0"
+        } else {
+            &listener.host
+        };
+        if let Err(error) = TcpListener::bind((host, listener.port)) {
+            findings.problem(format!("the controller cannot listen on {host}:{}: {error}. Choose another address with --controllers", listener.port));
+        }
+    }
+    match config.raw_value("sasl.mechanism.controller.protocol") {
+        Some("GSSAPI" | "OAUTHBEARER") if AuthorizerSettings::of(config).is_some() => {
+            findings.note("super.users must contain the principals of all nodes. This is not checked for Kerberos and OAuth");
+        }
+        Some("SCRAM-SHA-256" | "SCRAM-SHA-512") => {
+            findings.note("the controller listener uses SCRAM. Controllers of Apache Kafka would need another mechanism (KAFKA-15513)");
+        }
+        _ => {}
+    }
+}

@@ -1,0 +1,191 @@
+//! `ottla zookeeper export`, and its file.
+
+use std::path::{Path, PathBuf};
+use std::time::SystemTime;
+
+use anyhow::{Context as _, Result, ensure};
+use base64::prelude::*;
+use ottla_metadata::{Delta, Image, Record};
+use serde::{Deserialize, Serialize};
+use sha2::{Digest as _, Sha256};
+
+use crate::findings::Findings;
+use crate::new_config::voter_list;
+use crate::old_broker::{self, OldBroker};
+use crate::records::{Conversion, VERSION, brokers_with_replicas};
+use crate::znodes::{BROKERS, Znodes};
+
+#[derive(clap::Args)]
+pub struct ExportOptions {
+    #[command(flatten)]
+    old: OldBroker,
+    /// The configuration that the check has created.
+    new_config: PathBuf,
+    /// The file for the import. It contains passwords.
+    #[arg(long, value_name = "FILE")]
+    output: PathBuf,
+    /// The server.properties of a broker with another password.encoder.secret. Can be repeated.
+    #[arg(long, value_name = "FILE")]
+    secret_from: Vec<PathBuf>,
+}
+
+impl ExportOptions {
+    pub async fn run(&self) -> Result<()> {
+        let output = &self.output;
+        ensure!(
+            !output.exists() || Export::read(output).is_ok(),
+            "{} exists, and is not an export. Choose another --output",
+            output.display()
+        );
+        let (old, (new, _)) = (
+            self.old.load()?,
+            ottla_offline::config::load_for_tool(Some(&self.new_config))?,
+        );
+        ensure!(
+            !new.voters.is_empty(),
+            "{} has no controller.quorum.voters",
+            self.new_config.display()
+        );
+        let mut secrets = old_broker::secrets(&old);
+        for path in &self.secret_from {
+            secrets.extend(old_broker::secrets(
+                &OldBroker {
+                    path: path.clone(),
+                    overrides: Vec::new(),
+                }
+                .load()?,
+            ));
+        }
+        let (znodes, mut findings) = (Znodes::read(&old).await?, Findings::default());
+        let Conversion {
+            cluster_id,
+            image,
+            undecoded,
+            ..
+        } = Conversion::run(&znodes, &secrets, &mut findings)?;
+        for (id, _) in znodes.below(BROKERS) {
+            findings.problem(format!(
+                "broker {id} is running. Stop it; after a crash, wait for zookeeper.session.timeout.ms"
+            ));
+        }
+        if znodes.have_brokers_changed {
+            findings.problem("a broker has started or stopped during the export");
+        }
+        let used = brokers_with_replicas(&image);
+        for id in undecoded {
+            if used.contains(&id) {
+                findings.problem(format!(
+                    "broker {id} has another password.encoder.secret. Add its file with --secret-from"
+                ));
+            } else {
+                findings.note(format!("the dynamic passwords of broker {id} are not exported: it has another secret, and no replicas"));
+            }
+        }
+        findings.report()?;
+        let export = Export::new(cluster_id, voter_list(&new.voters), &image)?;
+        crate::write_private(output, &serde_json::to_vec_pretty(&export)?)?;
+        println!(
+            "exported cluster {} to {}: {}",
+            export.cluster_id,
+            output.display(),
+            summary(&image)
+        );
+        Ok(())
+    }
+}
+
+/// The file of an export, in JSON.
+#[derive(Serialize, Deserialize)]
+pub struct Export {
+    pub cluster_id: String,
+    /// The value of `controller.quorum.voters` on all nodes.
+    pub voters: String,
+    pub time: SystemTime,
+    /// Covers all but the time, so a repeated export has the same one.
+    pub checksum: String,
+    /// Values as in the metadata log, in Base64.
+    records: Vec<String>,
+}
+
+impl Export {
+    pub fn new(cluster_id: String, voters: String, image: &Image) -> Result<Self> {
+        let records = image
+            .records()
+            .map(|record| Ok(BASE64_STANDARD.encode(record.encode(VERSION)?)))
+            .collect::<Result<_>>()?;
+        let export = Self {
+            cluster_id,
+            voters,
+            time: SystemTime::now(),
+            checksum: String::new(),
+            records,
+        };
+        Ok(Self {
+            checksum: export.compute_checksum(),
+            ..export
+        })
+    }
+
+    pub fn read(path: &Path) -> Result<Self> {
+        let bytes = std::fs::read(path).with_context(|| format!("failed to read {}", path.display()))?;
+        let export = serde_json::from_slice::<Self>(&bytes)
+            .ok()
+            .filter(|export| export.checksum == export.compute_checksum());
+        export.with_context(|| {
+            format!(
+                "{} is damaged, or is not from `ottla zookeeper export`",
+                path.display()
+            )
+        })
+    }
+
+    pub fn image(&self) -> Result<Image> {
+        let mut image = Image::empty();
+        for text in &self.records {
+            image.apply(
+                &Record::decode(&BASE64_STANDARD.decode(text)?)?,
+                0,
+                &mut Delta::default(),
+            )?;
+        }
+        Ok(image)
+    }
+
+    fn compute_checksum(&self) -> String {
+        let parts = [&self.cluster_id, &self.voters].into_iter().chain(&self.records);
+        BASE64_STANDARD.encode(
+            parts
+                .fold(Sha256::new(), |hash, part| {
+                    hash.chain_update(part).chain_update("\n")
+                })
+                .finalize(),
+        )
+    }
+}
+
+pub fn summary(image: &Image) -> String {
+    let mut counts = [
+        "topics",
+        "partitions",
+        "settings",
+        "quotas",
+        "ACLs",
+        "SCRAM credentials",
+        "delegation tokens",
+    ]
+    .map(|name| (name, 0));
+    for record in image.records() {
+        let index = match record {
+            Record::Topic(_) => 0,
+            Record::Partition(_) => 1,
+            Record::Config(_) => 2,
+            Record::ClientQuota(_) => 3,
+            Record::AccessControlEntry(_) => 4,
+            Record::UserScramCredential(_) => 5,
+            Record::DelegationToken(_) => 6,
+            _ => continue,
+        };
+        counts[index].1 += 1;
+    }
+    counts.map(|(name, count)| format!("{name} {count}")).join(", ")
+}

@@ -1,0 +1,39 @@
+//! The problems and notes of a command, which reports all of them at once.
+
+use std::fmt::Display;
+
+use anyhow::{Result, ensure};
+
+#[derive(Debug, Default)]
+pub struct Findings {
+    pub problems: Vec<String>,
+    pub notes: Vec<String>,
+}
+
+impl Findings {
+    pub fn problem(&mut self, text: impl Display) {
+        self.problems.push(format!("{text:#}"));
+    }
+
+    pub fn note(&mut self, text: impl Display) {
+        self.notes.push(format!("{text:#}"));
+    }
+
+    pub fn passed<T>(&mut self, result: Result<T>) -> Option<T> {
+        result.map_err(|error| self.problem(error)).ok()
+    }
+
+    /// Prints the findings, and fails if there is a problem.
+    pub fn report(mut self) -> Result<()> {
+        self.problems.dedup();
+        self.notes.iter().for_each(|note| eprintln!("note     {note}"));
+        self.problems
+            .iter()
+            .for_each(|problem| eprintln!("problem  {problem}"));
+        ensure!(
+            self.problems.is_empty(),
+            "solve each problem, and run this command again. The cluster is unchanged"
+        );
+        Ok(())
+    }
+}

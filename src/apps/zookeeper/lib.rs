@@ -1,0 +1,88 @@
+//! `ottla zookeeper`: converts a stopped cluster of Apache Kafka 2.4 to 3.9 from ZooKeeper to KRaft (decision 46).
+//!
+//! ```text
+//! check    znodes -> records, and old_broker -> new_config; both are tested as for a start
+//! export   znodes -> records -> one file
+//! import   that file -> topic ids, meta.properties and a metadata snapshot in the directories of a node
+//! ```
+
+mod check;
+mod export;
+mod findings;
+mod import;
+mod new_config;
+mod old_broker;
+mod partition_dirs;
+mod passwords;
+mod records;
+#[cfg(test)]
+mod tests;
+mod znodes;
+
+use std::io::Write as _;
+use std::path::Path;
+use std::process::ExitCode;
+
+use anyhow::{Context as _, Result};
+
+pub const EXAMPLES: &str = "\
+Run each command as the user of the broker, and with its KAFKA_OPTS. docs/operating/zookeeper.md has the details.
+
+  1. On each broker, while it runs:  ottla zookeeper check server.properties --output kraft.properties
+  2. Stop all brokers. On one:       ottla zookeeper export server.properties kraft.properties --output cluster.export
+  3. On each node:                   ottla zookeeper import cluster.export kraft.properties
+  4. On each node:                   ottla kraft.properties
+
+There is no way back to ZooKeeper after step 4.";
+
+#[derive(clap::Subcommand)]
+pub enum Command {
+    /// List the obstacles while the cluster runs, and create the configuration of this node for KRaft.
+    Check(check::Check),
+    /// Save the metadata of the stopped cluster in a file. ZooKeeper is only read.
+    Export(export::ExportOptions),
+    /// Convert the log directories of this node. It can be repeated, and undone until the first start.
+    Import(import::ImportOptions),
+}
+
+impl Command {
+    pub fn run(&self) -> ExitCode {
+        match self.try_run() {
+            Ok(()) => ExitCode::SUCCESS,
+            Err(error) => {
+                // Some errors already contain their source.
+                let mut text = "error".to_owned();
+                for cause in error.chain().map(ToString::to_string) {
+                    if !text.ends_with(&cause) {
+                        text = format!("{text}: {cause}");
+                    }
+                }
+                eprintln!("{text}");
+                ExitCode::FAILURE
+            }
+        }
+    }
+
+    fn try_run(&self) -> Result<()> {
+        let runtime = tokio::runtime::Builder::new_current_thread()
+            .enable_all()
+            .build()?;
+        match self {
+            Self::Check(check) => runtime.block_on(check.run()),
+            Self::Export(export) => runtime.block_on(export.run()),
+            Self::Import(import) => import.run(),
+        }
+    }
+}
+
+/// Replaces a file atomically. Only its owner can read it, because it may contain passwords.
+fn write_private(path: &Path, bytes: &[u8]) -> Result<()> {
+    let write = || {
+        let mut file = tempfile::NamedTempFile::new_in(path.parent().unwrap_or(path))?;
+        file.write_all(bytes)?;
+        file.as_file().sync_all()?;
+        file.persist(path)?;
+        anyhow::Ok(())
+    };
+    write().with_context(|| format!("failed to write {}", path.display()))
+}

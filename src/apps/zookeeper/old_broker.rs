@@ -1,0 +1,53 @@
+//! The configuration of a broker that uses ZooKeeper.
+
+use std::path::{Path, PathBuf};
+
+use anyhow::{Context as _, Result};
+use ottla_config::ClientConfig;
+use ottla_offline::config::parse_override;
+use ottla_storage::dirs::Owner;
+
+#[derive(clap::Args)]
+pub struct OldBroker {
+    /// The server.properties of this broker, with zookeeper.connect.
+    #[arg(id = "OLD_CONFIG")]
+    pub path: PathBuf,
+    /// Override a setting from that file.
+    #[arg(long = "override", value_name = "KEY=VALUE", value_parser = parse_override)]
+    pub overrides: Vec<(String, String)>,
+}
+
+impl OldBroker {
+    /// Returns the settings with resolved references, and without any validation.
+    pub fn load(&self) -> Result<ClientConfig> {
+        Ok(ClientConfig::load(Some(&self.path), &self.overrides, &|name| {
+            std::env::var(name).ok()
+        })?)
+    }
+}
+
+/// Returns the secrets with which the broker may have encoded its dynamic passwords.
+pub fn secrets(broker: &ClientConfig) -> Vec<String> {
+    let secrets = ["password.encoder.secret", "password.encoder.old.secret"].map(|key| broker.get(key));
+    secrets
+        .into_iter()
+        .flatten()
+        .map(|secret| secret.trim().to_owned())
+        .collect()
+}
+
+/// Returns the id in the first log directory, because a generated id is not in the configuration.
+pub fn id(broker: &ClientConfig) -> Result<i32> {
+    let dirs = broker
+        .get("log.dirs")
+        .or(broker.get("log.dir"))
+        .unwrap_or("/tmp/kafka-logs");
+    let dir = dirs.split(',').next().unwrap_or(dirs).trim();
+    let owner = Owner::read(Path::new(dir))
+        .context("the import needs the log directories of Apache Kafka 2.4 or later")?;
+    Ok(owner
+        .with_context(|| {
+            format!("{dir} has no meta.properties. Run this command on the machine of the broker")
+        })?
+        .node_id)
+}

@@ -1,0 +1,138 @@
+//! Converts znodes to metadata records. The same znodes always give the same records, including the generated ids.
+
+mod configs;
+mod security;
+mod topics;
+
+use std::collections::BTreeSet;
+
+use anyhow::{Context as _, Result};
+use ottla_base::Uuid;
+use ottla_base::ids::id_without_dash;
+use ottla_metadata::features::METADATA_VERSION;
+use ottla_metadata::records::{FeatureLevelRecord, ProducerIdsRecord};
+use ottla_metadata::{Delta, Image, MetadataVersion, Record};
+use ottla_peers::zookeeper::Znode;
+use serde::Deserialize;
+use sha2::{Digest as _, Sha256};
+
+pub use self::configs::{ConfigZnode, LISTENER_KEYS};
+use crate::findings::Findings;
+use crate::znodes::{CONSUMERS, Znodes};
+
+/// 3.9-IV0, so that Apache Kafka 3.9 and 4 can take over.
+pub const VERSION: MetadataVersion = MetadataVersion(21);
+
+pub struct Conversion<'a> {
+    pub cluster_id: String,
+    pub image: Image,
+    /// The brokers with a password that none of the secrets decodes. It is missing from the image.
+    pub undecoded: BTreeSet<i32>,
+    znodes: &'a Znodes,
+    secrets: &'a [String],
+    findings: &'a mut Findings,
+}
+
+impl<'a> Conversion<'a> {
+    /// The image is incomplete if a problem was added to `findings`. `secrets` are values of `password.encoder.secret`.
+    pub fn run(znodes: &'a Znodes, secrets: &'a [String], findings: &'a mut Findings) -> Result<Self> {
+        let mut this = Self {
+            cluster_id: znodes.cluster_id()?,
+            image: Image::empty(),
+            undecoded: BTreeSet::new(),
+            znodes,
+            secrets,
+            findings,
+        };
+        this.check_state();
+        this.add(FeatureLevelRecord {
+            name: METADATA_VERSION.to_owned(),
+            feature_level: VERSION.0,
+        })?;
+        this.each("/brokers/topics", Self::topic);
+        this.each("/config", Self::config);
+        this.each("/kafka-acl", Self::literal_acls);
+        this.each("/kafka-acl-extended", Self::acls);
+        this.each("/delegation_token/tokens", Self::token);
+        let producer_ids = this.producer_ids();
+        this.findings.passed(producer_ids);
+        Ok(this)
+    }
+
+    fn check_state(&mut self) {
+        if self.znodes.get("/migration").is_some() {
+            self.findings.problem(
+                "/migration: a live migration to KRaft has started. Finalize it, or roll it back completely",
+            );
+        }
+        if self.znodes.get("/admin/reassign_partitions").is_some() {
+            self.findings.problem("/admin/reassign_partitions: a reassignment with --zookeeper is in progress. Let Apache Kafka complete it");
+        }
+        let groups: Vec<_> = self.znodes.below(CONSUMERS).map(|(group, _)| group).collect();
+        if !groups.is_empty() {
+            self.findings.note(format!(
+                "these groups use ZooKeeper directly and stop working; their offsets are not imported: {}",
+                groups.join(", ")
+            ));
+        }
+    }
+
+    /// Converts each znode with data below `root`.
+    fn each(&mut self, root: &str, convert: fn(&mut Self, &str, &Znode) -> Result<()>) {
+        for (path, znode) in self
+            .znodes
+            .below(root)
+            .filter(|(_, znode)| !znode.data.is_empty())
+        {
+            let result = convert(self, path, znode).with_context(|| format!("{root}/{path}"));
+            self.findings.passed(result);
+        }
+    }
+
+    fn add(&mut self, record: impl Into<Record>) -> Result<()> {
+        let record = record.into();
+        record.encode(VERSION)?;
+        Ok(self.image.apply(&record, 0, &mut Delta::default())?)
+    }
+
+    /// Nodes that import different exports of one cluster must agree on the ids. A topic that is created again gets another one.
+    fn derive_id(&self, name: &str, znode: &Znode) -> Uuid {
+        let mut hash = Sha256::digest(format!("{} {} {name}", self.cluster_id, znode.creation_zxid));
+        id_without_dash(|| {
+            hash = Sha256::digest(hash);
+            Uuid::from_bytes(std::array::from_fn(|index| hash[index]))
+        })
+    }
+
+    fn producer_ids(&mut self) -> Result<()> {
+        const PATH: &str = "/latest_producer_id_block";
+        #[derive(Deserialize)]
+        struct Block {
+            block_end: String,
+        }
+        let Some(Block { block_end }) = self.znodes.json(PATH)? else {
+            return Ok(());
+        };
+        let next_producer_id = block_end.parse::<i64>().context(PATH)?.saturating_add(1);
+        self.add(ProducerIdsRecord {
+            broker_id: -1,
+            broker_epoch: -1,
+            next_producer_id,
+        })
+    }
+}
+
+/// Returns the ids of the brokers that have a replica.
+pub fn brokers_with_replicas(image: &Image) -> BTreeSet<i32> {
+    let partitions = image.topics.iter().flat_map(|topic| topic.partitions.values());
+    partitions
+        .flat_map(|partition| partition.replicas.iter().copied())
+        .collect()
+}
+
+/// Names of users and clients are encoded as in the query of a URL.
+fn url_decode(text: &str) -> Result<String> {
+    Ok(percent_encoding::percent_decode_str(&text.replace('+', " "))
+        .decode_utf8()?
+        .into_owned())
+}

@@ -1,0 +1,113 @@
+//! Topics, with the assignments and states of their partitions.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use anyhow::{Context as _, Result, ensure};
+use ottla_base::ids::{DIRECTORY_MIGRATING, METADATA_TOPIC, uuid_from_string};
+use ottla_metadata::records::{PartitionRecord, TopicRecord};
+use ottla_peers::zookeeper::Znode;
+use serde::Deserialize;
+
+use super::Conversion;
+use crate::znodes::parse;
+
+type Assignments = BTreeMap<i32, Vec<i32>>;
+
+#[derive(Deserialize)]
+struct TopicZnode {
+    /// Missing below `inter.broker.protocol.version` 2.8.
+    topic_id: Option<String>,
+    partitions: Assignments,
+    #[serde(default)]
+    adding_replicas: Assignments,
+    #[serde(default)]
+    removing_replicas: Assignments,
+}
+
+#[derive(Deserialize)]
+struct StateZnode {
+    leader_epoch: i32,
+    isr: Vec<i32>,
+    #[serde(default)]
+    leader_recovery_state: i8,
+}
+
+impl Conversion<'_> {
+    pub(super) fn topic(&mut self, name: &str, znode: &Znode) -> Result<()> {
+        if name.contains('/') {
+            return Ok(());
+        }
+        if self
+            .znodes
+            .all
+            .contains_key(&format!("/admin/delete_topics/{name}"))
+        {
+            self.findings.note(format!(
+                "topic {name} is marked for deletion, and is not imported"
+            ));
+            return Ok(());
+        }
+        ensure!(
+            name != METADATA_TOPIC,
+            "KRaft reserves this name. Delete the topic"
+        );
+        let mut topic: TopicZnode = parse(znode)?;
+        let topic_id = match &topic.topic_id {
+            Some(text) => uuid_from_string(text)
+                .filter(|id| !id.is_nil())
+                .context("invalid topic id")?,
+            None => self.derive_id(name, znode),
+        };
+        ensure!(
+            self.image.topics.by_id(topic_id).is_none(),
+            "another topic has the same id"
+        );
+        self.add(TopicRecord {
+            name: name.to_owned(),
+            topic_id,
+        })?;
+        for ((partition_id, replicas), expected) in topic.partitions.into_iter().zip(0..) {
+            ensure!(partition_id == expected, "partition {expected} is missing");
+            ensure!(
+                BTreeSet::from_iter(&replicas).len() == replicas.len(),
+                "partition {partition_id} lists a replica twice. Reassign it"
+            );
+            // The controller elects a member of the ISR when its broker has registered.
+            let mut record = PartitionRecord {
+                partition_id,
+                topic_id,
+                isr: replicas.clone(),
+                directories: vec![DIRECTORY_MIGRATING; replicas.len()],
+                replicas,
+                adding_replicas: topic.adding_replicas.remove(&partition_id).unwrap_or_default(),
+                removing_replicas: topic.removing_replicas.remove(&partition_id).unwrap_or_default(),
+                leader: -1,
+                leader_epoch: 0,
+                partition_epoch: 0,
+                ..PartitionRecord::default()
+            };
+            // A partition that has never had a leader has no state.
+            if let Some(znode) = self
+                .znodes
+                .all
+                .get(&format!("/brokers/topics/{name}/partitions/{partition_id}/state"))
+            {
+                let state: StateZnode =
+                    parse(znode).with_context(|| format!("state of partition {partition_id}"))?;
+                record.isr = state
+                    .isr
+                    .into_iter()
+                    .filter(|id| record.replicas.contains(id))
+                    .collect();
+                record.leader_recovery_state = state.leader_recovery_state;
+                record.leader_epoch = state.leader_epoch.saturating_add(1);
+                record.partition_epoch = znode.version.saturating_add(1);
+            }
+            if record.isr.is_empty() {
+                self.findings.problem(format!("{name}-{partition_id} has no in-sync replica. Run an unclean election, or delete the topic"));
+            }
+            self.add(record)?;
+        }
+        Ok(())
+    }
+}

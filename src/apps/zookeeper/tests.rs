@@ -1,0 +1,256 @@
+//! Tests without a server. `compat/migration` uses real brokers and ZooKeeper.
+
+use std::collections::BTreeMap;
+use std::fs;
+use std::path::{Path, PathBuf};
+use std::sync::Arc;
+use std::sync::atomic::{AtomicIsize, Ordering};
+
+use ottla_broker::Preflight;
+use ottla_config::compound_values::parse_voter;
+use ottla_config::{BrokerConfig, ClientConfig, properties};
+use ottla_metadata::Image;
+use ottla_metadata::image::ConfigResource;
+use ottla_peers::zookeeper::Znode;
+use ottla_storage::disk::{Disk, DiskOp, Faults};
+use tempfile::TempDir;
+
+use crate::export::Export;
+use crate::findings::Findings;
+use crate::import::{import, undo};
+use crate::new_config::NewConfig;
+use crate::records::Conversion;
+use crate::znodes::Znodes;
+
+const VOTERS: &str = "1@localhost:9093";
+const CLUSTER: [(&str, &str); 5] = [
+    ("/cluster/id", r#"{"id":"c"}"#),
+    ("/brokers/topics/t", r#"{"partitions":{"0":[1,2],"1":[2,1]}}"#),
+    (
+        "/brokers/topics/t/partitions/0/state",
+        r#"{"leader":1,"leader_epoch":4,"isr":[1]}"#,
+    ),
+    (
+        "/config/topics/t",
+        r#"{"config":{"message.timestamp.difference.max.ms":5,"message.format.version":"2.7"}}"#,
+    ),
+    ("/latest_producer_id_block", ""),
+];
+
+fn convert(more: &[(&str, &str)]) -> (Image, Findings) {
+    let znode = |&(path, text): &(&str, &str)| {
+        (
+            path.to_owned(),
+            Znode {
+                data: text.into(),
+                ..Znode::default()
+            },
+        )
+    };
+    let znodes = Znodes {
+        all: CLUSTER.iter().chain(more).map(znode).collect(),
+        ..Znodes::default()
+    };
+    let mut findings = Findings::default();
+    (
+        Conversion::run(&znodes, &[], &mut findings).unwrap().image,
+        findings,
+    )
+}
+
+#[test]
+fn partitions_continue_with_their_isr_in_the_next_epoch() {
+    let (image, findings) = convert(&[]);
+    assert!(findings.problems.is_empty(), "{findings:?}");
+    let states = [0, 1]
+        .map(|index| image.partition("t", index).unwrap())
+        .map(|state| (state.leader, state.leader_epoch, state.isr.clone()));
+    assert_eq!(states, [(-1, 5, vec![1]), (-1, 0, vec![2, 1])]);
+    assert_eq!(
+        Vec::from_iter(image.configs.get(&ConfigResource::topic("t")).values()),
+        ["5", "5"]
+    );
+    assert_eq!(image, convert(&[]).0);
+}
+
+#[test]
+fn all_obstacles_are_listed_at_once() {
+    let obstacles = [
+        ("/migration", "{}"),
+        ("/admin/reassign_partitions", "{}"),
+        ("/brokers/topics/gap", r#"{"partitions":{"1":[1]}}"#),
+        ("/config/topics/t", r#"{"config":{"segment.bytes":"2000"}}"#),
+        ("/config/users/u", r#"{"config":{"SCRAM-SHA-256":"salt=AA=="}}"#),
+        (
+            "/kafka-acl/Group/a/b",
+            r#"{"acls":[{"principal":"User:u","permissionType":"Deny","operation":"Fly","host":"*"}]}"#,
+        ),
+        ("/kafka-acl/Topic/t", "{"),
+        ("/latest_producer_id_block", r#"{"block_end":"x"}"#),
+    ];
+    let problems = convert(&obstacles).1.problems;
+    let paths: Vec<_> = problems
+        .iter()
+        .map(|problem| problem.split(':').next().unwrap())
+        .collect();
+    assert_eq!(paths, obstacles.map(|(path, _)| path));
+}
+
+#[test]
+fn the_new_configuration_keeps_comments_and_replaces_old_settings() {
+    let old = "# Mine\nbroker.id=1\nzookeeper.connect=a,\\\n  b\nport=1234\nadvertised.host.name=h\ndelegation.token.master.key=\\u20ac\\\\\n";
+    let mut resolved = ClientConfig::default();
+    properties::parse(old)
+        .unwrap()
+        .iter()
+        .for_each(|entry| resolved.set(&entry.key, &entry.value));
+    let mut config = NewConfig::new(old.as_bytes(), &[], resolved).unwrap();
+    config.replace_old_settings(&mut Findings::default());
+    config
+        .add_kraft(1, true, &[parse_voter(VOTERS).unwrap()])
+        .unwrap();
+    let new = String::from_utf8(config.to_bytes()).unwrap();
+    assert!(new.starts_with("# Mine\n\n# Added"), "{new}");
+    for line in [
+        "advertised.listeners=PLAINTEXT://h:1234",
+        "listeners=PLAINTEXT://:1234,CONTROLLER://:9093",
+        "delegation.token.secret.key=\\u20ac\\\\",
+    ] {
+        assert!(new.lines().any(|found| found == line), "{new}");
+    }
+}
+
+/// A stopped broker with two log directories.
+struct Broker {
+    root: TempDir,
+    config: Arc<BrokerConfig>,
+    export: Export,
+}
+
+impl Broker {
+    fn new() -> Self {
+        let root = tempfile::tempdir().unwrap();
+        let settings = [
+            ("log.dirs", format!("{0}/a,{0}/b", root.path().display())),
+            ("controller.quorum.voters", VOTERS.to_owned()),
+        ];
+        let config =
+            ottla_offline::config::load(None, &settings.map(|(key, value)| (key.to_owned(), value))).unwrap();
+        let export = Export::new("c".to_owned(), VOTERS.to_owned(), &convert(&[]).0).unwrap();
+        let this = Self {
+            root,
+            config: Arc::new(config),
+            export,
+        };
+        for (dir, partition) in [("a", 0), ("b", 1)] {
+            this.write(
+                &format!("{dir}/meta.properties"),
+                "version=0\nbroker.id=1\ncluster.id=c\n",
+            );
+            this.write(&format!("{dir}/t-{partition}/00000000000000000000.log"), "");
+        }
+        this
+    }
+
+    fn write(&self, name: &str, text: &str) {
+        let path = self.root.path().join(name);
+        fs::create_dir_all(path.parent().unwrap()).unwrap();
+        fs::write(path, text).unwrap();
+    }
+
+    fn import(&self, operations: isize) -> anyhow::Result<()> {
+        import(&self.config, &self.export, &crash_after(operations))
+    }
+
+    /// Returns whether Ottla would start, and checks that it then has the whole import.
+    async fn can_start(&self) -> bool {
+        let can_start = Preflight::run(&self.config).await.refusals.is_empty();
+        let is_new = |path: &&PathBuf| {
+            path.extension()
+                .is_some_and(|suffix| suffix == "metadata" || suffix == "checkpoint")
+        };
+        assert!(!can_start || files(self.root.path()).keys().filter(is_new).count() == 3);
+        can_start
+    }
+}
+
+fn files(path: &Path) -> BTreeMap<PathBuf, Vec<u8>> {
+    match fs::read_dir(path) {
+        Ok(entries) => entries.flat_map(|entry| files(&entry.unwrap().path())).collect(),
+        Err(_) if path.extension().is_some_and(|suffix| suffix == "tmp") => BTreeMap::new(),
+        Err(_) => [(path.to_owned(), fs::read(path).unwrap())].into(),
+    }
+}
+
+const NEVER: isize = isize::MAX;
+
+fn crash_after(operations: isize) -> impl Fn(&Path) -> Disk {
+    struct Crash(AtomicIsize);
+    impl Faults for Crash {
+        fn before(&self, _: DiskOp, _: &Path) -> std::io::Result<()> {
+            (self.0.fetch_sub(1, Ordering::Relaxed) > 0)
+                .then_some(())
+                .ok_or(std::io::Error::other("crash"))
+        }
+    }
+    let crash = Arc::new(Crash(operations.into()));
+    move |dir| Disk::with_faults(dir, crash.clone())
+}
+
+#[tokio::test]
+async fn an_import_and_an_undo_survive_a_crash_at_each_operation() {
+    for operations in 0.. {
+        let broker = Broker::new();
+        let original = files(broker.root.path());
+        let has_completed = broker.import(operations).is_ok();
+        broker.can_start().await;
+        undo(&broker.config, &crash_after(NEVER)).unwrap();
+        assert_eq!(files(broker.root.path()), original);
+
+        let _ = broker.import(operations);
+        broker.import(NEVER).unwrap();
+        assert!(broker.can_start().await);
+        let _ = undo(&broker.config, &crash_after(operations));
+        broker.can_start().await;
+        undo(&broker.config, &crash_after(NEVER)).unwrap();
+        assert_eq!(files(broker.root.path()), original);
+        if has_completed {
+            return assert!(operations > 20);
+        }
+    }
+}
+
+#[test]
+fn a_refused_import_changes_nothing() {
+    for (name, text) in [
+        ("b/meta.properties", "version=0\nbroker.id=1\ncluster.id=other\n"),
+        ("b/meta.properties", "version=0\nbroker.id=2\ncluster.id=c\n"),
+        ("b/meta.properties", "version=1\nnode.id=1\ncluster.id=c\n"),
+        ("b/replication-offset-checkpoint", ""),
+        ("b/t-0/00000000000000000000.log", ""),
+        (
+            "b/t-1/partition.metadata",
+            "version: 0\ntopic_id: S1BQxNHvTMWcdL06_YZG6w",
+        ),
+        ("a/t-0/leader-epoch-checkpoint", "0\n1\n5 0\n"),
+        ("a/__cluster_metadata-0/quorum-state", ""),
+    ] {
+        let mut broker = Broker::new();
+        broker.export.time = std::time::UNIX_EPOCH;
+        broker.write(name, text);
+        let before = files(broker.root.path());
+        assert!(broker.import(NEVER).is_err(), "{name}");
+        assert_eq!(files(broker.root.path()), before);
+    }
+    let broker = Broker::new();
+    fs::remove_dir_all(broker.root.path().join("a/t-0")).unwrap();
+    assert!(broker.import(NEVER).is_err());
+}
+
+#[test]
+fn the_first_metadata_record_ends_the_way_back() {
+    let broker = Broker::new();
+    broker.import(NEVER).unwrap();
+    broker.write("a/__cluster_metadata-0/00000000000000000001.log", "record");
+    assert!(broker.import(NEVER).is_err() && undo(&broker.config, &crash_after(NEVER)).is_err());
+}

@@ -1,0 +1,164 @@
+//! Settings that Apache Kafka has removed, or whose defaults it has changed, since release 2.4.
+
+/// A default of an older release that clients or operators notice.
+pub struct OldDefault {
+    pub key: &'static str,
+    pub value: &'static str,
+    /// The last release with this default.
+    pub until: &'static str,
+    /// The effect of the new default.
+    pub effect: &'static str,
+}
+
+const fn old(
+    key: &'static str,
+    value: &'static str,
+    until: &'static str,
+    effect: &'static str,
+) -> OldDefault {
+    OldDefault {
+        key,
+        value,
+        until,
+        effect,
+    }
+}
+
+/// The changes since release 3.3. Thread pools, lingering and features in early access are left out.
+pub const OLD_DEFAULTS: &[OldDefault] = &[
+    old(
+        "log.message.timestamp.after.max.ms",
+        "9223372036854775807",
+        "3.9",
+        "records more than an hour in the future are rejected",
+    ),
+    old(
+        "metadata.max.retention.bytes",
+        "-1",
+        "3.3",
+        "the metadata log is limited to 100 MiB",
+    ),
+    old(
+        "num.recovery.threads.per.data.dir",
+        "1",
+        "3.9",
+        "two threads recover each log directory",
+    ),
+];
+
+/// The settings of topics that release 4.0 has removed.
+pub const REMOVED_TOPIC_KEYS: [&str; 3] = [
+    "message.downconversion.enable",
+    "message.format.version",
+    "message.timestamp.difference.max.ms",
+];
+
+/// What takes the place of a removed setting.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Replacement {
+    /// These settings take the same value.
+    Keys(&'static [&'static str]),
+    /// The operator must decide.
+    Advice(&'static str),
+    /// The setting has no meaning in a KRaft cluster.
+    Nothing,
+}
+
+impl Replacement {
+    /// Returns `None` unless `key` is a removed setting of a broker or a topic.
+    pub fn of(key: &str, value: &str) -> Option<Self> {
+        let is_old_format = ["0.8", "0.9", "0.10"]
+            .iter()
+            .any(|release| value.trim().starts_with(release));
+        Some(match key {
+            "log.message.timestamp.difference.max.ms" => Self::Keys(&[
+                "log.message.timestamp.before.max.ms",
+                "log.message.timestamp.after.max.ms",
+            ]),
+            "message.timestamp.difference.max.ms" => Self::Keys(&[
+                "message.timestamp.before.max.ms",
+                "message.timestamp.after.max.ms",
+            ]),
+            "delegation.token.master.key" => Self::Keys(&["delegation.token.secret.key"]),
+            "port" | "host.name" => Self::Advice("Only listeners applies"),
+            "advertised.port" | "advertised.host.name" => Self::Advice("Only advertised.listeners applies"),
+            "control.plane.listener.name" => Self::Advice(
+                "That listener now accepts all requests, and controllers use controller.listener.names",
+            ),
+            "quota.producer.default" => {
+                Self::Advice("Set producer_byte_rate with kafka-configs.sh --client-defaults")
+            }
+            "quota.consumer.default" => {
+                Self::Advice("Set consumer_byte_rate with kafka-configs.sh --client-defaults")
+            }
+            "offsets.commit.required.acks" if value.trim() != "-1" => {
+                Self::Advice("Offset commits wait for all in-sync replicas")
+            }
+            "log.message.format.version" | "message.format.version" if is_old_format => {
+                Self::Advice("New records have format v2, and are not converted for old consumers")
+            }
+            "auto.include.jmx.reporter"
+            | "broker.id.generation.enable"
+            | "controlled.shutdown.max.retries"
+            | "controlled.shutdown.retry.backoff.ms"
+            | "inter.broker.protocol.version"
+            | "leader.imbalance.per.broker.percentage"
+            | "log.message.downconversion.enable"
+            | "log.message.format.version"
+            | "message.downconversion.enable"
+            | "message.format.version"
+            | "offsets.commit.required.acks"
+            | "reserved.broker.max.id" => Self::Nothing,
+            _ if key.starts_with("zookeeper.") || key.starts_with("password.encoder.") => Self::Nothing,
+            _ => return None,
+        })
+    }
+}
+
+/// Returns a warning if `key` is a removed setting that had an effect, unless `is_set` is true for its replacements.
+pub fn removal_warning(key: &str, value: &str, is_set: impl Fn(&str) -> bool) -> Option<String> {
+    match Replacement::of(key, value)? {
+        Replacement::Keys(keys) => {
+            let value = if key.ends_with(".key") {
+                "<the same value>"
+            } else {
+                value.trim()
+            };
+            let lines: Vec<_> = keys
+                .iter()
+                .filter(|key| !is_set(key))
+                .map(|key| format!("{key}={value}"))
+                .collect();
+            (!lines.is_empty()).then(|| {
+                format!(
+                    "{key} no longer exists. To keep its effect, set {}",
+                    lines.join(" and ")
+                )
+            })
+        }
+        Replacement::Advice(advice) => Some(format!("{key} no longer exists. {advice}")),
+        Replacement::Nothing => None,
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_warning_names_the_missing_replacements_but_no_secret() {
+        let warning = removal_warning("message.timestamp.difference.max.ms", "5", |key| {
+            key.contains("before")
+        });
+        assert!(warning.unwrap().ends_with("set message.timestamp.after.max.ms=5"));
+        assert!(
+            !removal_warning("delegation.token.master.key", "hunter2", |_| false)
+                .unwrap()
+                .contains("hunter2")
+        );
+        assert_eq!(
+            removal_warning("delegation.token.master.key", "hunter2", |_| true),
+            None
+        );
+    }
+}
