@@ -2,6 +2,7 @@
 
 import json
 import os
+import shutil
 import subprocess
 import time
 
@@ -148,6 +149,42 @@ def test_undo(ctx, release):
     assert ctx.read("t", broker=node) == [("null", "old")]
     node.stop()
     assert "Export again" in node.zookeeper("import", export, node.new_config, rc=1).err
+
+
+@pytest.mark.slow
+def test_old_export_and_missing_broker(ctx):
+    """A broker refuses a controller with an older export. With the right one, it removes a broker that never starts from the ISR."""
+    zookeeper = ZooKeeper(ctx, "2.8")
+    node, missing, controller = (Node(ctx, "2.8", zookeeper, node_id, {"replica.lag.time.max.ms": 3000}) for node_id in (1, 2, 3000))
+    old, new = ctx.work_dir / "old.export", ctx.work_dir / "new.export"
+    for export in (old, new):
+        start([node, missing])
+        ctx.tool("kafka-topics", "--create", "--topic", export.stem, "--replica-assignment", "1:2", broker=node)
+        ctx.produce(export.stem, ["first"], broker=node)
+        for checked, role in ((node, []), (controller, ["--dedicated-controller", 3000])):
+            checked.zookeeper("check", checked.old_config, "--output", checked.new_config, "--controllers", f"3000@{controller.controller}", *role)
+        node.kill9()
+        missing.kill9()
+        eventually(lambda: node.zookeeper("export", node.old_config, node.new_config, "--output", export), "the sessions end", timeout_s=30, interval_s=1)
+    for imported, export in ((node, new), (controller, old)):
+        imported.zookeeper("import", export, imported.new_config)
+        imported.kind, imported.config = "ottla", imported.new_config
+        imported.launch()
+    assert node.process.wait(60) != 0
+    assert "imported an older export" in node.log_text()
+
+    controller.stop()
+    for imported in (node, controller):
+        shutil.rmtree(imported.data_dir / "__cluster_metadata-0")
+        imported.zookeeper("import", "--undo", imported.new_config)
+        imported.zookeeper("import", new, imported.new_config)
+    start([node], [controller])
+    eventually(lambda: "Isr: 1\t" in ctx.tool("kafka-topics", "--describe", "--topic", "new", broker=node).out, "the ISR shrinks")
+    ctx.produce("new", ["second"], broker=node)
+    assert ctx.read("new", broker=node) == [("null", "first"), ("null", "second")]
+    node.stop()
+    shutil.rmtree(node.data_dir / "__cluster_metadata-0")
+    assert "already run with KRaft" in node.zookeeper("import", "--undo", node.new_config, rc=1).err
 
 
 @pytest.mark.slow

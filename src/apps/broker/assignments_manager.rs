@@ -111,7 +111,7 @@ async fn watch_space(replicas: Arc<ReplicaManager>, dir: Arc<LogDir>) {
     loop {
         sleep(WRITE_CHECK_INTERVAL).await;
         // The controller has no choice in a cluster with one broker.
-        if replicas.image().brokers.len() > 1 {
+        if replicas.image().has_several_brokers() {
             let (replicas, dir) = (replicas.clone(), dir.clone());
             let _ = spawn_blocking(move || replicas.check_space(&dir)).await;
         }

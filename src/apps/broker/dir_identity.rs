@@ -11,6 +11,7 @@ use ottla_kraft::lifecycle::previous_broker_epoch;
 use ottla_metadata::Image;
 use ottla_replica::startup::incomplete_eligible_replica;
 use ottla_storage::dirs::{IMPORT_JOURNAL, Owner};
+use ottla_storage::disk::Disk;
 use ottla_storage::names::{PartitionDirName, file_name};
 use ottla_storage::{StorageError, read_topic_id};
 use tracing::warn;
@@ -56,6 +57,7 @@ pub(super) fn load_partitions(node: &Node, image: &Image) -> Result<i64, BrokerE
     if !config.is_broker {
         return Ok(-1);
     }
+    commit_import(config, image)?;
     check_known_to_cluster(config, image, |ids| node.controller.has_deleted_any(ids))?;
     replicas.load(image)?;
     let dirs = replicas.log_dirs();
@@ -64,6 +66,29 @@ pub(super) fn load_partitions(node: &Node, image: &Image) -> Result<i64, BrokerE
         return Ok(-1);
     }
     Ok(previous_broker_epoch(dirs.dirs()))
+}
+
+/// Removes the journals of an import from ZooKeeper, which can no longer be undone once the partitions change. Fails if the
+/// controllers have imported an older export (decision 46). Blocks.
+fn commit_import(config: &BrokerConfig, image: &Image) -> Result<(), StorageError> {
+    for dir in &config.log_dirs {
+        let path = dir.join(IMPORT_JOURNAL);
+        let Ok(journal) = std::fs::read(&path) else {
+            continue;
+        };
+        let journal: serde_json::Value = serde_json::from_slice(&journal).unwrap_or_default();
+        if journal["metadata_offset"].as_i64() > Some(image.offset + 1) {
+            return Err(StorageError::Directory(format!(
+                "the controllers have imported an older export from ZooKeeper than this broker ({}). Stop all nodes, move their \
+                 {METADATA_TOPIC}-0 away, undo the import, and import the latest export on each",
+                path.display()
+            )));
+        }
+        let disk = Disk::new(dir);
+        disk.remove(&path)?;
+        disk.sync_dir(dir)?;
+    }
+    Ok(())
 }
 
 /// Fails if the cluster metadata contains neither this broker nor any of its partitions. The metadata has then been lost,

@@ -41,8 +41,9 @@ pub(super) fn check(
         .max(config.voters.len())
         .max(config.bootstrap_controllers.len())
         > 1;
-    let has_other_brokers =
-        has_other_voters || !config.is_controller || image.is_some_and(|image| image.brokers.len() > 1);
+    let has_other_brokers = has_other_voters
+        || !config.is_controller
+        || image.is_some_and(ottla_metadata::Image::has_several_brokers);
     // A new node has none of the ACLs and credentials of the cluster, unless it is one of the initial voters.
     let is_voter = config.is_controller && (voters > 0 || !config.voters.is_empty());
     let stored = stored.filter(|stored| is_voter || !stored.is_new);

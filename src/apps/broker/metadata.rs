@@ -182,7 +182,7 @@ fn open_controller(
         }
         _ => ControllerLink::Local(handle.clone()),
     };
-    let has_other_brokers = controller.image().brokers.len() > 1;
+    let has_other_brokers = controller.image().has_several_brokers();
     let source = if handle.is_only_voter() && !has_other_brokers {
         Source::Controller(controller)
     } else {

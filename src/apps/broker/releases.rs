@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use ottla_config::releases::{OLD_DEFAULTS, removal_warning};
+use ottla_config::releases::{OLD_DEFAULTS, Replacement, first_release_of_topic_key, removal_warning};
 use ottla_config::{BrokerConfig, Scope, find, parse_value};
 use ottla_metadata::image::{ConfigKind, ConfigResource};
 use ottla_metadata::{Image, MetadataVersion};
@@ -27,11 +27,20 @@ pub(super) fn changes(config: &BrokerConfig, image: &Image) -> Vec<String> {
     ]
     .map(|resource| image.configs.get(&resource));
     let is_set = |key: &str| config.is_set(key) || dynamic.iter().any(|values| values.contains_key(key));
+    let is_replacement = |new: &str| {
+        let mut keys = config.raw_values().map(|(key, _)| key).chain(
+            dynamic
+                .iter()
+                .flat_map(|values| values.keys().map(String::as_str)),
+        );
+        keys.any(
+            |key| matches!(Replacement::of(key, ""), Some(Replacement::Keys(keys)) if keys.contains(&new)),
+        )
+    };
     let mut notes = Vec::new();
-    for old in OLD_DEFAULTS
-        .iter()
-        .filter(|old| Some(version) <= MetadataVersion::parse(old.until) && !is_set(old.key))
-    {
+    for old in OLD_DEFAULTS.iter().filter(|old| {
+        Some(version) <= MetadataVersion::parse(old.until) && !is_set(old.key) && !is_replacement(old.key)
+    }) {
         notes.push(format!(
             "a default has changed after Apache Kafka {}: {}. To keep the old one, set {}={}",
             old.until, old.effect, old.key, old.value
@@ -49,6 +58,20 @@ pub(super) fn changes(config: &BrokerConfig, image: &Image) -> Vec<String> {
              shows them".to_owned(),
         );
     }
+    if Some(version) <= MetadataVersion::parse("3.6") {
+        let entries = config
+            .log_dirs
+            .iter()
+            .filter_map(|dir| dir.read_dir().ok())
+            .flatten()
+            .flatten();
+        for entry in entries.filter(|entry| entry.file_name().to_string_lossy().ends_with("-stray")) {
+            notes.push(format!(
+                "before a return to Apache Kafka 3.6 or older, move {} out of the log directory",
+                entry.path().display()
+            ));
+        }
+    }
     notes.extend(topic_changes(image));
     notes
 }
@@ -65,6 +88,19 @@ fn topic_changes(image: &Image) -> impl Iterator<Item = String> {
         }
     }
     for (topic, values) in image.configs.of_kind(ConfigKind::Topic) {
+        for key in values.keys() {
+            let is_later = |release: &&str| {
+                MetadataVersion::parse(&format!("{release}-IV0")) > Some(image.features.metadata_version())
+            };
+            if let Some(release) = first_release_of_topic_key(key).filter(is_later) {
+                topics
+                    .entry(format!(
+                        "delete {key} before a return to a release older than {release}"
+                    ))
+                    .or_default()
+                    .push(topic);
+            }
+        }
         for error in values
             .iter()
             .filter_map(|(key, value)| parse_value(find(Scope::Topic, key)?, value).err())

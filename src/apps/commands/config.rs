@@ -214,6 +214,16 @@ async fn alter(
             Some(_) => own_source,
             None => source_after_reset(&current, &key, own_source),
         };
+        let is_sensitive = current
+            .iter()
+            .any(|config| config.is_sensitive && key.ends_with(&config.name));
+        let value = value.map(|value| {
+            if is_sensitive {
+                "(hidden)".to_owned()
+            } else {
+                value
+            }
+        });
         Entry {
             source: source_name(source),
             key,

@@ -27,7 +27,7 @@ const FIRST_CONTROLLER_PORT: u16 = 9093;
 pub struct Check {
     #[command(flatten)]
     old: OldBroker,
-    /// Write the new configuration to this file instead of the standard output. It may contain passwords.
+    /// Write the new configuration to this file. By default, it is printed without its passwords.
     #[arg(long, value_name = "NEW_CONFIG")]
     output: Option<PathBuf>,
     /// The controllers, separated by commas; the same on all nodes. By default, three of the brokers.
@@ -92,7 +92,7 @@ impl Check {
         };
         config.add_kraft(node_id, is_broker, &voters)?;
         let scratch = tempfile::tempdir()?;
-        let path = self.write(&config.to_bytes(), scratch.path())?;
+        let path = self.write(config, scratch.path())?;
 
         eprintln!(
             "ok       cluster {cluster_id}: {}",
@@ -117,7 +117,7 @@ impl Check {
         Ok(())
     }
 
-    fn write(&self, config: &[u8], scratch: &Path) -> Result<PathBuf> {
+    fn write(&self, mut config: NewConfig, scratch: &Path) -> Result<PathBuf> {
         let path = self
             .output
             .clone()
@@ -128,9 +128,10 @@ impl Check {
             "{} exists, and is not from this command. Choose another --output",
             path.display()
         );
-        crate::write_private(&path, config)?;
+        crate::write_private(&path, &config.to_bytes())?;
         if self.output.is_none() {
-            std::io::stdout().write_all(config)?;
+            config.hide_passwords();
+            std::io::stdout().write_all(&config.to_bytes())?;
         }
         Ok(path)
     }
@@ -181,6 +182,21 @@ fn choose_voters(brokers: &BTreeMap<i32, Registration>, inter_broker: &str) -> R
     Ok(voters)
 }
 
+/// Adapts a problem of `ottla check`, whose advice assumes that the operator edits the file.
+fn with_advice(problem: String) -> String {
+    const GUIDE: &str = "See \"Secure the controller listener\" in docs/operating/zookeeper.md";
+    if problem.contains(&format!("add {ANONYMOUS}")) {
+        // That super user would also apply to all clients without authentication.
+        format!("with an authorizer, the nodes must authenticate on the controller listener. {GUIDE}")
+    } else if problem.contains("super.users") {
+        format!("{problem}, with --override 'super.users=FIRST;SECOND'")
+    } else if problem.contains("SCRAM") {
+        format!("{problem}. {GUIDE}")
+    } else {
+        problem
+    }
+}
+
 async fn check_start(config: &Arc<BrokerConfig>, image: Image, findings: &mut Findings) {
     let preflight = Preflight::run_for_import(config, image).await;
     findings
@@ -190,14 +206,9 @@ async fn check_start(config: &Arc<BrokerConfig>, image: Image, findings: &mut Fi
         .refusals
         .iter()
         .for_each(|refusal| findings.problem(refusal));
-    for problem in preflight.problems {
-        // The usual advice, a super user, would also apply to all clients without authentication.
-        findings.problem(if problem.contains(&format!("add {ANONYMOUS}")) {
-            "with an authorizer, the nodes must authenticate on the controller listener: see docs/operating/zookeeper.md"
-        } else {
-            &problem
-        });
-    }
+    findings
+        .problems
+        .extend(preflight.problems.into_iter().map(with_advice));
     for listener in config.listeners.controller() {
         let host = if listener.host.is_empty() {
             "0.0.0.0"
@@ -212,8 +223,9 @@ async fn check_start(config: &Arc<BrokerConfig>, image: Image, findings: &mut Fi
         Some("GSSAPI" | "OAUTHBEARER") if AuthorizerSettings::of(config).is_some() => {
             findings.note("super.users must contain the principals of all nodes. This is not checked for Kerberos and OAuth");
         }
-        Some("SCRAM-SHA-256" | "SCRAM-SHA-512") => {
-            findings.note("the controller listener uses SCRAM. Controllers of Apache Kafka would need another mechanism (KAFKA-15513)");
+        Some("SCRAM-SHA-256" | "SCRAM-SHA-512") if config.voters.len() == 1 => {
+            findings
+                .note("the controller listener uses SCRAM. Further controllers would need another mechanism");
         }
         _ => {}
     }

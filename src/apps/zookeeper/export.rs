@@ -15,6 +15,9 @@ use crate::old_broker::{self, OldBroker};
 use crate::records::{Conversion, VERSION, brokers_with_replicas};
 use crate::znodes::{BROKERS, Znodes};
 
+/// More metadata records than an idle quorum writes in a month.
+const OFFSETS_PER_REGISTRATION: i64 = 10_000_000;
+
 #[derive(clap::Args)]
 pub struct ExportOptions {
     #[command(flatten)]
@@ -82,7 +85,16 @@ impl ExportOptions {
             }
         }
         findings.report()?;
-        let export = Export::new(cluster_id, voter_list(&new.voters), &image)?;
+        let registrations = znodes
+            .all
+            .get(BROKERS)
+            .map_or(0, |brokers| i64::from(brokers.children_version.max(0)));
+        let export = Export::new(
+            cluster_id,
+            1 + registrations * OFFSETS_PER_REGISTRATION,
+            voter_list(&new.voters),
+            &image,
+        )?;
         crate::write_private(output, &serde_json::to_vec_pretty(&export)?)?;
         println!(
             "exported cluster {} to {}: {}",
@@ -100,6 +112,8 @@ pub struct Export {
     pub cluster_id: String,
     /// The value of `controller.quorum.voters` on all nodes.
     pub voters: String,
+    /// The offset at which the metadata log starts. It is higher in each export after the old cluster has run again.
+    pub metadata_offset: i64,
     pub time: SystemTime,
     /// Covers all but the time, so a repeated export has the same one.
     pub checksum: String,
@@ -108,7 +122,7 @@ pub struct Export {
 }
 
 impl Export {
-    pub fn new(cluster_id: String, voters: String, image: &Image) -> Result<Self> {
+    pub fn new(cluster_id: String, metadata_offset: i64, voters: String, image: &Image) -> Result<Self> {
         let records = image
             .records()
             .map(|record| Ok(BASE64_STANDARD.encode(record.encode(VERSION)?)))
@@ -116,6 +130,7 @@ impl Export {
         let export = Self {
             cluster_id,
             voters,
+            metadata_offset,
             time: SystemTime::now(),
             checksum: String::new(),
             records,
@@ -152,7 +167,10 @@ impl Export {
     }
 
     fn compute_checksum(&self) -> String {
-        let parts = [&self.cluster_id, &self.voters].into_iter().chain(&self.records);
+        let offset = self.metadata_offset.to_string();
+        let parts = [&self.cluster_id, &offset, &self.voters]
+            .into_iter()
+            .chain(&self.records);
         BASE64_STANDARD.encode(
             parts
                 .fold(Sha256::new(), |hash, part| {

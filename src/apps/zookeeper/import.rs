@@ -22,7 +22,8 @@ use ottla_kraft::metadata_log::snapshot_file::{self, Head, SnapshotId};
 use ottla_metadata::Image;
 use ottla_offline::config::{directories, load_for_tool};
 use ottla_storage::dirs::{
-    ClusterIdentity, DirLock, IMPORT_JOURNAL, MetaProperties, Owner, new_directory_id,
+    ClusterIdentity, DirLock, IMPORT_JOURNAL, MetaProperties, Owner, lock_holder, new_directory_id,
+    was_closed_cleanly,
 };
 use ottla_storage::disk::Disk;
 use ottla_storage::names::file_name;
@@ -37,11 +38,7 @@ use crate::records::VERSION;
 
 const META_PROPERTIES: &str = "meta.properties";
 const METADATA_LOG: &str = "__cluster_metadata-0";
-/// Unlike bootstrap records, a snapshot with records makes an empty voter lose each election against this one.
-const SNAPSHOT: SnapshotId = SnapshotId {
-    end_offset: 1,
-    epoch: 1,
-};
+const SNAPSHOT_EPOCH: i32 = 1;
 
 #[derive(clap::Args)]
 #[command(allow_missing_positional = true)]
@@ -61,7 +58,10 @@ impl ImportOptions {
         let (config, _) = load_for_tool(Some(&self.new_config))?;
         let Some(path) = self.export.as_ref().filter(|_| !self.undo) else {
             undo(&config, &|dir| Disk::new(dir))?;
-            println!("node {} is as before the import", config.node_id);
+            println!(
+                "node {} is as before the import. Start Apache Kafka only if this has succeeded on all nodes",
+                config.node_id
+            );
             return Ok(());
         };
         import(&config, &Export::read(path)?, &|dir| Disk::new(dir))?;
@@ -80,6 +80,8 @@ pub type OpenDisk<'a> = &'a dyn Fn(&Path) -> Disk;
 #[derive(Serialize, Deserialize)]
 struct Journal {
     export_checksum: String,
+    /// The broker compares this with its metadata, and then deletes the journal.
+    metadata_offset: i64,
     /// The original file; `None` in a new directory.
     meta_properties: Option<String>,
     /// The directories that had no `partition.metadata`.
@@ -172,7 +174,7 @@ impl Import {
         let export_checksum = export.map(|export| export.checksum.clone()).unwrap_or_default();
         let journal = match Journal::read(dir)? {
             Some(journal) => {
-                check_not_started(dir)?;
+                check_not_started(dir, &journal)?;
                 ensure!(
                     export.is_none() || journal.export_checksum == export_checksum,
                     "it has the import of another export. Use --undo on all nodes first"
@@ -185,6 +187,7 @@ impl Import {
             }
             None => Journal {
                 export_checksum,
+                metadata_offset: export.map_or(0, |export| export.metadata_offset),
                 meta_properties: read_if_exists(&dir.join(META_PROPERTIES))?,
                 partitions: BTreeSet::new(),
             },
@@ -232,6 +235,9 @@ pub fn import(config: &BrokerConfig, export: &Export, open: OpenDisk<'_>) -> Res
     with_locks(config, || {
         let (image, mut findings) = (export.image()?, Findings::default());
         let imports = Import::plan(config, &export.cluster_id, &image, Some(export), &mut findings);
+        if config.is_broker && !config.log_dirs.iter().all(|dir| was_closed_cleanly(dir)) {
+            findings.note("this broker was not stopped cleanly. If its machine has lost power, start it after the others, because it may lack records");
+        }
         findings.report()?;
         let imports: Vec<_> = imports.iter().map(|import| (import, open(&import.dir))).collect();
         for (import, disk) in &imports {
@@ -244,7 +250,7 @@ pub fn import(config: &BrokerConfig, export: &Export, open: OpenDisk<'_>) -> Res
         for (import, disk) in &imports {
             import.write_topic_ids(disk)?;
             if config.is_controller && import.dir == config.metadata_log_dir {
-                write_snapshot(disk, &image)?;
+                write_snapshot(disk, &image, export.metadata_offset)?;
             }
             disk.sync_all()?;
         }
@@ -254,13 +260,20 @@ pub fn import(config: &BrokerConfig, export: &Export, open: OpenDisk<'_>) -> Res
     })
 }
 
-fn write_snapshot(disk: &Disk, image: &Image) -> Result<()> {
+/// Unlike bootstrap records, a snapshot makes a voter with an empty log or an older export lose each election against this one.
+fn write_snapshot(disk: &Disk, image: &Image, end_offset: i64) -> Result<()> {
     let (dir, now_ms) = (disk.root().join(METADATA_LOG), SystemClock.now_ms());
-    let path = dir.join(SNAPSHOT.file_name());
+    let path = dir.join(
+        SnapshotId {
+            end_offset,
+            epoch: SNAPSHOT_EPOCH,
+        }
+        .file_name(),
+    );
     disk.create_dir(&dir)?;
     disk.remove(&snapshot_file::part_path(&path))?;
     let head = Head {
-        epoch: SNAPSHOT.epoch,
+        epoch: SNAPSHOT_EPOCH,
         quorum: None,
         last_contained_log_timestamp: now_ms,
         metadata_version: VERSION,
@@ -280,12 +293,12 @@ pub fn undo(config: &BrokerConfig, open: OpenDisk<'_>) -> Result<()> {
                 dir.display()
             );
             if let Some(journal) = Journal::read(&dir)? {
-                check_not_started(&dir)?;
+                check_not_started(&dir, &journal)?;
                 journals.push((open(&dir), journal));
             } else {
                 ensure!(
                     is_kraft != Some(true),
-                    "{} belongs to a KRaft node that was not imported",
+                    "{} has already run with KRaft, so the metadata in ZooKeeper is outdated",
                     dir.display()
                 );
             }
@@ -317,6 +330,9 @@ fn with_locks(config: &BrokerConfig, work: impl FnOnce() -> Result<()>) -> Resul
     let mut locks = Vec::new();
     for dir in directories(config).iter().filter(|dir| dir.exists()) {
         check_user(dir).with_context(|| dir.display().to_string())?;
+        if let Some(process) = lock_holder(dir) {
+            bail!("{} is in use by {process}. Stop it first", dir.display());
+        }
         locks.push(DirLock::acquire(&Disk::new(dir))?);
     }
     let result = work();
@@ -338,7 +354,7 @@ fn check_user(dir: &Path) -> Result<()> {
 }
 
 /// A start that has not reached a quorum leader leaves no records, and has not opened any partition.
-fn check_not_started(dir: &Path) -> Result<()> {
+fn check_not_started(dir: &Path, journal: &Journal) -> Result<()> {
     let log = dir.join(METADATA_LOG);
     for entry in fs::exists(&log)?
         .then(|| fs::read_dir(&log))
@@ -348,7 +364,7 @@ fn check_not_started(dir: &Path) -> Result<()> {
     {
         let path = entry?.path();
         let name = file_name(&path);
-        let has_records = SnapshotId::parse(name) > Some(SNAPSHOT)
+        let has_records = SnapshotId::parse(name).is_some_and(|id| id.end_offset > journal.metadata_offset)
             || (name.ends_with(".log") && fs::metadata(&path)?.len() > 0);
         ensure!(
             !has_records,

@@ -12,7 +12,7 @@ use ottla_metadata::MetadataVersion;
 
 use crate::findings::Findings;
 use crate::passwords;
-use crate::records::{ConfigZnode, LISTENER_KEYS, VERSION};
+use crate::records::{ConfigZnode, LISTENER_KEYS, UNCLEAN_ELECTION, UNCLEAN_ELECTION_RISK, VERSION};
 
 pub const MARKER: &str = "# Added by `ottla zookeeper check`.";
 const PROTOCOL_MAP: &str = "listener.security.protocol.map";
@@ -128,6 +128,10 @@ impl NewConfig {
             }
             self.values.remove(&key);
         }
+        if self.resolved.flag(UNCLEAN_ELECTION, false) == Ok(true) {
+            self.set(UNCLEAN_ELECTION, "false");
+            findings.note(format!("{UNCLEAN_ELECTION} is now false, because {UNCLEAN_ELECTION_RISK}. Enable it when the imported cluster is healthy"));
+        }
         for old in OLD_DEFAULTS
             .iter()
             .filter(|old| MetadataVersion::parse(old.until) >= Some(VERSION))
@@ -211,7 +215,15 @@ impl NewConfig {
             self.inter_broker_listener(),
         );
         self.set("controller.listener.names", &name);
+        let [from, to] = [&model, &name].map(|name| format!("listener.name.{}.", name.to_lowercase()));
         if protocol_of(&name).is_some() {
+            if !self
+                .values
+                .keys()
+                .any(|key| key.starts_with(&format!("{to}ssl.")))
+            {
+                self.copy(&format!("{from}ssl."), &format!("{to}ssl."));
+            }
             return Ok(name);
         }
         let protocol = protocol_of(&model)
@@ -221,19 +233,40 @@ impl NewConfig {
             PROTOCOL_MAP,
             &format!("{},{name}:{protocol}", map.trim_end_matches(',')),
         );
-        let [from, to] = [&model, &name].map(|name| format!("listener.name.{}.", name.to_lowercase()));
-        for (key, value) in self.values.clone() {
-            key.strip_prefix(&from)
-                .inspect(|key| self.set_default(&format!("{to}{key}"), &value));
-        }
+        self.copy(&from, &to);
         if protocol.starts_with("SASL") {
             let mechanism = self
                 .get("sasl.mechanism.inter.broker.protocol")
                 .unwrap_or("GSSAPI")
                 .to_owned();
             self.set_default("sasl.mechanism.controller.protocol", &mechanism);
+            // The listener would otherwise accept the users of the section KafkaServer.
+            let [from, to] = [&model, &name].map(|name| format!("{}.KafkaServer", name.to_lowercase()));
+            ensure!(
+                !self.resolved.has_jaas_section(&from) || self.resolved.has_jaas_section(&to),
+                "copy the section {from} of the JAAS file to {to}"
+            );
         }
         Ok(name)
+    }
+
+    fn copy(&mut self, from_prefix: &str, to_prefix: &str) {
+        for (key, value) in self.values.clone() {
+            key.strip_prefix(from_prefix)
+                .inspect(|key| self.set_default(&format!("{to_prefix}{key}"), &value));
+        }
+    }
+
+    pub fn hide_passwords(&mut self) {
+        for (key, value) in &mut self.values {
+            if ["password", "secret", "jaas", "credentials"]
+                .iter()
+                .any(|word| key.contains(word))
+                || key.ends_with(".key")
+            {
+                "[hidden]".clone_into(value);
+            }
+        }
     }
 
     /// Returns the file in ISO 8859-1.

@@ -9,7 +9,7 @@ use ottla_base::ids::METADATA_TOPIC;
 use ottla_base::{TopicPartition, Uuid};
 use ottla_metadata::Image;
 use ottla_storage::names::{PartitionDirName, file_name};
-use ottla_storage::read_topic_id;
+use ottla_storage::{partition_metadata, read_topic_id};
 
 use crate::findings::Findings;
 
@@ -84,7 +84,13 @@ impl PartitionDirs<'_> {
                 "the log has leader epoch {epoch}, which ZooKeeper had not reached. {cause}. If it is left from a deleted topic, move it away"
             );
         }
-        match if was_attempted { None } else { read_topic_id(path)? } {
+        let is_empty =
+            fs::metadata(path.join(partition_metadata::FILE_NAME)).is_ok_and(|file| file.len() == 0);
+        match if was_attempted || is_empty {
+            None
+        } else {
+            read_topic_id(path)?
+        } {
             None => Ok(Some(topic.id)),
             Some(id) if id == topic.id => Ok(None),
             Some(_) => bail!(

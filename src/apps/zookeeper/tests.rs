@@ -79,6 +79,10 @@ fn all_obstacles_are_listed_at_once() {
         ("/migration", "{}"),
         ("/admin/reassign_partitions", "{}"),
         ("/brokers/topics/gap", r#"{"partitions":{"1":[1]}}"#),
+        (
+            "/config/brokers/<default>",
+            r#"{"config":{"unclean.leader.election.enable":"true"}}"#,
+        ),
         ("/config/topics/t", r#"{"config":{"segment.bytes":"2000"}}"#),
         ("/config/users/u", r#"{"config":{"SCRAM-SHA-256":"salt=AA=="}}"#),
         (
@@ -136,7 +140,7 @@ impl Broker {
         ];
         let config =
             ottla_offline::config::load(None, &settings.map(|(key, value)| (key.to_owned(), value))).unwrap();
-        let export = Export::new("c".to_owned(), VOTERS.to_owned(), &convert(&[]).0).unwrap();
+        let export = Export::new("c".to_owned(), 1, VOTERS.to_owned(), &convert(&[]).0).unwrap();
         let this = Self {
             root,
             config: Arc::new(config),

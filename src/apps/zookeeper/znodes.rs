@@ -48,9 +48,16 @@ impl Znodes {
         for server in &settings.servers {
             match ZooKeeper::connect(server, &settings.chroot, &security).await {
                 Ok(session) => {
-                    return Self::read_from(session)
+                    let mut znodes = Self::read_from(session)
                         .await
-                        .with_context(|| format!("failed to read from ZooKeeper at {server}"));
+                        .with_context(|| format!("failed to read from ZooKeeper at {server}"))?;
+                    // The next controller would discard these requests.
+                    if !broker.flag("delete.topic.enable", true)? {
+                        znodes
+                            .all
+                            .retain(|path, _| !path.starts_with("/admin/delete_topics/"));
+                    }
+                    return Ok(znodes);
                 }
                 Err(error) => failures.push(format!("{server}: {error}")),
             }

@@ -502,7 +502,7 @@ fn copy_node_id(originals: &mut BTreeMap<String, OriginalValue>) {
 pub(super) fn check_values(originals: &BTreeMap<String, OriginalValue>, file: Option<&Path>) -> Vec<String> {
     if originals.contains_key("zookeeper.connect") && !originals.contains_key("process.roles") {
         let why = "this is the configuration of a broker that uses ZooKeeper, which neither Apache Kafka 4 nor Ottla supports. Migrate \
-                   the cluster to KRaft first: see `ottla zookeeper --help`";
+                   the cluster to KRaft with `ottla zookeeper`, and use the file that its check creates";
         return vec![locate(originals, SettingError::new("zookeeper.connect", why)).to_string()];
     }
     let mut problems = Vec::new();

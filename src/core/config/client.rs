@@ -96,6 +96,11 @@ impl ClientConfig {
         text.trim().to_lowercase().parse().map_err(invalid)
     }
 
+    /// Returns whether the JAAS file has this section.
+    pub fn has_jaas_section(&self, name: &str) -> bool {
+        matches!(self.java.first_login_module(name), Ok(Some(_)))
+    }
+
     /// Returns the settings that no client has, such as misspelled ones.
     pub fn unknown_settings(&self) -> Vec<SettingError> {
         let unknown = self.originals.keys().filter_map(|key| {

@@ -44,6 +44,12 @@ pub const OLD_DEFAULTS: &[OldDefault] = &[
         "3.9",
         "two threads recover each log directory",
     ),
+    old(
+        "producer.id.expiration.ms",
+        "604800000",
+        "3.3",
+        "idle producers are forgotten after one day",
+    ),
 ];
 
 /// The settings of topics that release 4.0 has removed.
@@ -52,6 +58,20 @@ pub const REMOVED_TOPIC_KEYS: [&str; 3] = [
     "message.format.version",
     "message.timestamp.difference.max.ms",
 ];
+
+/// Returns the release that has added a setting of topics, if that was after 3.3.
+pub fn first_release_of_topic_key(key: &str) -> Option<&'static str> {
+    match key {
+        "message.timestamp.before.max.ms" | "message.timestamp.after.max.ms" => Some("3.6"),
+        "compression.gzip.level" | "compression.lz4.level" | "compression.zstd.level" => Some("3.8"),
+        "remote.log.copy.disable" | "remote.log.delete.on.disable" => Some("3.9"),
+        "errors.deadletterqueue.group.enable"
+        | "max.decompressed.message.bytes"
+        | "remote.copy.lag.bytes"
+        | "remote.copy.lag.ms" => Some("4.4"),
+        _ => None,
+    }
+}
 
 /// What takes the place of a removed setting.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

@@ -6,6 +6,7 @@ use super::jaas::LoginModule;
 use super::{Address, PeerConnectionSettings, SettingError, StartError};
 
 const CONNECT: &str = "zookeeper.connect";
+const AUTHORIZER_URL: &str = "authorizer.zookeeper.url";
 const DEFAULT_PORT: u16 = 2181;
 
 pub struct ZooKeeperSettings {
@@ -24,6 +25,13 @@ impl ZooKeeperSettings {
             .get(CONNECT)
             .ok_or_else(|| invalid("not set; use the configuration of a broker that uses ZooKeeper"))?
             .trim();
+        if broker
+            .get(AUTHORIZER_URL)
+            .is_some_and(|url| url.trim() != connect)
+        {
+            let why = "the ACLs are in another ZooKeeper. Add them to that of zookeeper.connect with kafka-acls.sh, and remove this setting";
+            return Err(broker.locate(SettingError::new(AUTHORIZER_URL, why)).into());
+        }
         let (servers, chroot) = connect.split_at(connect.find('/').unwrap_or(connect.len()));
         let servers = servers
             .split(',')
@@ -134,5 +142,13 @@ mod tests {
             ["a:2181", "[::1]:2182"]
         );
         assert_eq!(settings.chroot, "/kafka/main");
+    }
+
+    #[test]
+    fn acls_in_another_zookeeper_are_refused() {
+        let mut broker = ClientConfig::default();
+        broker.set(CONNECT, "a");
+        broker.set(AUTHORIZER_URL, "a/acls");
+        assert!(ZooKeeperSettings::of(&broker).is_err());
     }
 }

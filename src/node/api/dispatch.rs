@@ -55,7 +55,7 @@ fn has_telemetry_subscriptions(node: &Node) -> bool {
 /// Returns whether this broker may be a stale leader, because it cannot see leader changes. A stale leader would
 /// acknowledge `acks=1` writes that are truncated later, and its Metadata responses would hide the new leaders.
 fn may_be_superseded(node: &Node) -> bool {
-    node.controller.is_metadata_blocked() && node.image.load().brokers.len() > 1
+    node.controller.is_metadata_blocked() && node.image.load().has_several_brokers()
 }
 
 /// Request service of the node, as used by `net`.

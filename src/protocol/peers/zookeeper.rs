@@ -42,6 +42,10 @@ pub enum ZooKeeperError {
     Login(LoginError),
     #[error("the connection has failed: {0}")]
     Io(io::Error),
+    #[error(
+        "the server has not opened a session. It may have no quorum, or require zookeeper.ssl.client.enable"
+    )]
+    NoSession,
     #[error("invalid response")]
     Invalid,
     #[error(
@@ -97,7 +101,9 @@ impl ZooKeeper {
             ))
             .await?;
         stream.flush().await?;
-        read_frame(&mut stream).await?;
+        read_frame(&mut stream)
+            .await
+            .map_err(|_| ZooKeeperError::NoSession)?;
         let mut session = Self {
             stream,
             chroot: chroot.to_owned(),

@@ -20,6 +20,9 @@ pub const LISTENER_KEYS: [&str; 3] = [
     "advertised.listeners",
     "listener.security.protocol.map",
 ];
+pub const UNCLEAN_ELECTION: &str = "unclean.leader.election.enable";
+pub const UNCLEAN_ELECTION_RISK: &str =
+    "the broker that starts first would become the leader, even if it lacks records";
 const DEFAULT: &str = "<default>";
 const QUOTAS: [&str; 5] = [
     "connection_creation_rate",
@@ -88,6 +91,9 @@ impl Conversion<'_> {
             .iter()
             .filter(|(key, _)| !LISTENER_KEYS.contains(&key.as_str()))
         {
+            if key == UNCLEAN_ELECTION && value.trim().eq_ignore_ascii_case("true") {
+                self.findings.problem(format!("/config/{path}: disable {key} until the imported cluster is healthy, because {UNCLEAN_ELECTION_RISK}"));
+            }
             let definition = find(kind.scope(), key);
             let keys = match Replacement::of(key, value) {
                 Some(Replacement::Keys(keys)) => keys

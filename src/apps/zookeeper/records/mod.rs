@@ -16,7 +16,7 @@ use ottla_peers::zookeeper::Znode;
 use serde::Deserialize;
 use sha2::{Digest as _, Sha256};
 
-pub use self::configs::{ConfigZnode, LISTENER_KEYS};
+pub use self::configs::{ConfigZnode, LISTENER_KEYS, UNCLEAN_ELECTION, UNCLEAN_ELECTION_RISK};
 use crate::findings::Findings;
 use crate::znodes::{CONSUMERS, Znodes};
 
@@ -62,7 +62,7 @@ impl<'a> Conversion<'a> {
     fn check_state(&mut self) {
         if self.znodes.get("/migration").is_some() {
             self.findings.problem(
-                "/migration: a live migration to KRaft has started. Finalize it, or roll it back completely",
+                "/migration: a live migration to KRaft has started. Finalize it, or roll it back and delete this znode",
             );
         }
         if self.znodes.get("/admin/reassign_partitions").is_some() {

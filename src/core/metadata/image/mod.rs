@@ -110,6 +110,11 @@ impl Image {
         }
     }
 
+    /// Includes the brokers that have replicas but no registration, as after an import from ZooKeeper.
+    pub fn has_several_brokers(&self) -> bool {
+        self.brokers.len() > 1 || self.topics.broker_count() > 1
+    }
+
     /// Fails if a controller of Ottla must not continue this log.
     pub fn check_for_controller(&self) -> Result<(), ImageError> {
         if self.features.is_empty() && !self.brokers.is_empty() {

@@ -56,6 +56,10 @@ impl ReplicaCounts {
         self.0.get(&broker_id).copied().unwrap_or(0)
     }
 
+    pub fn broker_count(&self) -> usize {
+        self.0.len()
+    }
+
     pub fn remove_topic(&mut self, topic: &ReplicaIndex) {
         self.add(&topic.0, -1);
     }

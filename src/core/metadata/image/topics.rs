@@ -98,6 +98,10 @@ pub struct Partition {
 }
 
 impl Topics {
+    pub(super) fn broker_count(&self) -> usize {
+        self.replica_counts.broker_count()
+    }
+
     pub fn by_id(&self, id: Uuid) -> Option<&Arc<Topic>> {
         self.by_id.get(&id)
     }

@@ -142,6 +142,43 @@ fn replayed(records: &[Record]) -> Image {
 }
 
 #[test]
+fn a_snapshot_keeps_what_release_3_needs() {
+    let config = |resource_type, name: &str| {
+        Record::from(ConfigRecord {
+            resource_type,
+            resource_name: "t".into(),
+            name: name.into(),
+            value: Some("1".into()),
+        })
+    };
+    for (feature_level, is_release_3) in [(21, true), (22, false)] {
+        let records = [
+            FeatureLevelRecord {
+                name: "metadata.version".into(),
+                feature_level,
+            }
+            .into(),
+            ZkMigrationStateRecord {
+                zk_migration_state: 1,
+            }
+            .into(),
+            config(2, "message.timestamp.difference.max.ms"),
+            config(0, "consumer.session.timeout.ms"),
+        ];
+        let image = replayed(&records);
+        assert_eq!(
+            Vec::from_iter(image.records()),
+            records[..if is_release_3 { 3 } else { 1 }]
+        );
+        assert_eq!(image.check_for_controller().is_err(), is_release_3);
+        assert_eq!(
+            image.features.has_configs_of(crate::image::ConfigKind::Group),
+            !is_release_3
+        );
+    }
+}
+
+#[test]
 fn an_image_is_rebuilt_from_its_records() {
     let image = sample();
     let records: Vec<Record> = image.records().collect();

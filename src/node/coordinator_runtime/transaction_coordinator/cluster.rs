@@ -25,7 +25,7 @@ pub struct ClusterMarkers {
 
 impl MarkerSender for ClusterMarkers {
     fn send(&self, image: Arc<Image>, markers: Markers) -> Sending {
-        if is_single_broker(&image) {
+        if !image.has_several_brokers() {
             return self.local.send(image, markers);
         }
         let sent = by_leader(&image, &markers, self.others.node_id).into_iter();
@@ -76,10 +76,6 @@ impl ClusterMarkers {
     }
 }
 
-fn is_single_broker(image: &Image) -> bool {
-    image.brokers.len() <= 1
-}
-
 /// Groups the partitions by leader. Deleted partitions are assigned to this node, which reports success for them
 /// without writing a marker.
 fn by_leader(image: &Image, markers: &Markers, node_id: i32) -> BTreeMap<i32, Partitions> {
@@ -114,7 +110,7 @@ pub struct ClusterVerifier {
 impl TransactionVerifier for ClusterVerifier {
     fn verify(&self, request: VerifyTransaction) -> Verifying {
         let image = self.local.image.load_full();
-        if is_single_broker(&image) {
+        if !image.has_several_brokers() {
             return self.local.verify(request);
         }
         let coordinator = self.local.broker_for(&request.transactional_id);

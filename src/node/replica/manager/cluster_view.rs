@@ -81,7 +81,7 @@ impl Cluster {
 
     /// Returns whether this is the only broker, so that there are no followers that could fall behind.
     pub fn is_only_broker(&self) -> bool {
-        self.image.load().brokers.len() <= 1
+        !self.image.load().has_several_brokers()
     }
 
     /// Wall-clock time, for timestamps in the log.

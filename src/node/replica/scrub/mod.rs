@@ -150,7 +150,7 @@ impl Scrubber {
             let config = replicas.config();
             let is_enabled = config.get(keys::OTTLA_SCRUB_ENABLE);
             ScrubSettings {
-                is_enabled: is_enabled.unwrap_or_else(|| replicas.image().brokers.len() > 1),
+                is_enabled: is_enabled.unwrap_or_else(|| replicas.image().has_several_brokers()),
                 interval_ms: config.get(keys::OTTLA_SCRUB_INTERVAL_MS),
                 bytes_per_second_max: config
                     .get(keys::OTTLA_SCRUB_IO_MAX_BYTES_PER_SECOND)
