@@ -5,13 +5,14 @@
 
 use std::time::Duration;
 
-use bytes::Bytes;
+use bytes::{Bytes, BytesMut};
 use kafka_protocol::messages::fetch_request::{FetchPartition, FetchTopic, ReplicaState};
 use kafka_protocol::messages::fetch_response::PartitionData;
 use kafka_protocol::messages::{BrokerId, FetchRequest, FetchResponse};
 use kafka_protocol::protocol::StrBytes;
 use ottla_base::{ErrorCode, TopicIdPartition, Uuid};
 use ottla_config::Address;
+use ottla_wire::{PeerRequest, WireError};
 
 use super::{Peer, PeerError};
 
@@ -80,10 +81,7 @@ pub struct FetchedPartition {
 impl Peer {
     /// Sends a full request. `limit` must be longer than `max_wait_ms`.
     pub async fn fetch_without_session(&self, fetch: &Fetch, limit: Duration) -> Result<Fetched, PeerError> {
-        let request = request(fetch, &fetch.partitions);
-        Ok(fetched(
-            self.call_up_to(fetch.version_max, &request, limit).await?,
-        ))
+        Ok(fetched(self.call_up_to(fetch.version_max, fetch, limit).await?))
     }
 
     /// Sends a request for the metadata log. `limit` must be longer than `max_wait_ms`.
@@ -112,8 +110,19 @@ impl Fetched {
     }
 }
 
+/// The version is known only after the negotiation: controllers of Apache Kafka 3.3 and 3.4 would ignore the ReplicaState.
+impl PeerRequest for Fetch {
+    const KEY: i16 = FetchRequest::KEY;
+    const VERSION_MAX: i16 = FetchRequest::VERSION_MAX;
+    type Response = FetchResponse;
+
+    fn write_body(&self, version: i16, frame: &mut BytesMut) -> Result<(), WireError> {
+        request(self, &self.partitions, version).write_body(version, frame)
+    }
+}
+
 /// Builds a Fetch request for `partitions`. In an incremental fetch, these are only the partitions that have changed.
-pub(super) fn request(fetch: &Fetch, partitions: &[From]) -> FetchRequest {
+pub(super) fn request(fetch: &Fetch, partitions: &[From], version: i16) -> FetchRequest {
     let replica_id = BrokerId(fetch.replica_id);
     let request = FetchRequest::default()
         .with_cluster_id(fetch.cluster_id.clone().map(StrBytes::from_string))
@@ -121,7 +130,7 @@ pub(super) fn request(fetch: &Fetch, partitions: &[From]) -> FetchRequest {
         .with_min_bytes(fetch.min_bytes)
         .with_max_bytes(fetch.max_bytes)
         .with_topics(topics(partitions));
-    if fetch.version_max < REPLICA_STATE_FROM {
+    if version < REPLICA_STATE_FROM {
         return request.with_replica_id(replica_id);
     }
     let state = ReplicaState::default()

@@ -132,7 +132,7 @@ impl Session {
         if self.epoch == INITIAL_EPOCH {
             return self.full_request(fetch);
         }
-        request(fetch, &changed)
+        request(fetch, &changed, fetch.version_max)
             .with_session_id(self.id)
             .with_session_epoch(self.epoch)
             .with_forgotten_topics_data(forgotten)
@@ -144,7 +144,7 @@ impl Session {
         let mut partitions: Vec<_> = self.partitions.values().collect();
         partitions.sort_unstable_by_key(|partition| partition.last_update);
         let partitions: Vec<From> = partitions.iter().map(|partition| partition.request).collect();
-        request(fetch, &partitions)
+        request(fetch, &partitions, fetch.version_max)
             .with_session_id(self.id)
             .with_session_epoch(INITIAL_EPOCH)
     }

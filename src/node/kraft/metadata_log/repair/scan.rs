@@ -1,8 +1,10 @@
 //! Finds the intact part of a metadata log: the newest intact snapshot, and the batches that continue it without a gap.
 //!
 //! The checksum of a batch covers neither its offset nor its leader epoch. Both are verified nevertheless, because the metadata log
-//! has no offset gaps, and the epoch increases exactly at the LeaderChange records.
+//! has no offset gaps, and the epoch increases exactly at the LeaderChange records. In Apache Kafka 3, the first batches of an epoch
+//! can overtake that record, which then has the earlier timestamp.
 
+use std::cmp::Ordering;
 use std::fs;
 use std::path::{Path, PathBuf};
 
@@ -39,6 +41,8 @@ pub(super) struct Run {
     pub epoch: i32,
     /// Whether the last batch has the epoch of its predecessor. Otherwise only the next batch can confirm its epoch.
     is_confirmed: bool,
+    /// Timestamp of the first batch of the epoch, while its LeaderChange record is missing.
+    unannounced_since_ms: Option<i64>,
 }
 
 #[derive(Default)]
@@ -172,7 +176,11 @@ impl Scan {
         let (epoch, snapshot) = (header.leader_epoch, self.snapshot_end());
         let is_needed = header.next_offset() > snapshot.end_offset;
         let adjacent = self.run.filter(|run| self.is_adjacent(run.end, start));
-        let has_valid_epoch = |run: &Run| epoch >= run.epoch && (epoch > run.epoch) == starts_epoch;
+        let has_valid_epoch = |run: &Run| match epoch.cmp(&run.epoch) {
+            Ordering::Less => false,
+            Ordering::Equal => !starts_epoch || Some(header.max_timestamp) <= run.unannounced_since_ms,
+            Ordering::Greater => starts_epoch || run.is_confirmed,
+        };
         let continued = adjacent.filter(has_valid_epoch);
         let is_before_needed =
             start.offset <= snapshot.end_offset && self.run.is_none_or(|run| run.needed_from.is_none());
@@ -193,6 +201,7 @@ impl Scan {
             self.has_old_damage |= (start.segment, start.position, start.offset) != (0, 0, first_offset);
         }
         self.previous = continued;
+        let same_epoch = continued.filter(|run| run.epoch == epoch);
         self.run = Some(Run {
             needed_from: (continued.and_then(|run| run.needed_from)).or(is_needed.then_some(start)),
             end: Boundary {
@@ -201,7 +210,10 @@ impl Scan {
                 offset: header.next_offset(),
             },
             epoch,
-            is_confirmed: continued.is_some() && !starts_epoch,
+            is_confirmed: same_epoch.is_some(),
+            unannounced_since_ms: same_epoch
+                .map_or(Some(header.max_timestamp), |run| run.unannounced_since_ms)
+                .filter(|_| !starts_epoch),
         });
     }
 

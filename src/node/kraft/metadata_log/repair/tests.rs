@@ -128,6 +128,29 @@ fn a_batch_with_a_zeroed_offset_does_not_become_the_first_one() {
 }
 
 #[test]
+fn a_batch_may_overtake_the_leader_change_of_its_epoch() {
+    let (controller, batches) = (Controller::new(THREE_VOTERS), batches());
+    for epoch in [1, 2] {
+        let index = batches
+            .iter()
+            .position(|(header, _)| header.leader_epoch == epoch)
+            .unwrap();
+        let ((change, first), (next, second)) = (&batches[index], &batches[index + 1]);
+        let mut bytes = golden(LOG);
+        bytes[first.start..][..8]
+            .copy_from_slice(&(change.base_offset + i64::from(next.record_count)).to_be_bytes());
+        bytes[second.start..][..8].copy_from_slice(&change.base_offset.to_be_bytes());
+        bytes[first.start..second.end].rotate_left(first.len());
+        fs::write(controller.path(LOG), bytes).unwrap();
+        let plan = controller.plan();
+        assert_eq!(
+            (plan.scan.end(), plan.lost_end, plan.scan.has_old_damage),
+            (END, None, false)
+        );
+    }
+}
+
+#[test]
 fn damage_that_the_snapshot_covers_is_removed_without_loss() {
     let controller = Controller::new(ONE_VOTER);
     controller.flip(LOG, 70);
