@@ -9,6 +9,7 @@ import itertools
 import os
 import random
 import re
+import shutil
 import subprocess
 import time
 
@@ -32,11 +33,24 @@ SETTINGS = {
     "leader.imbalance.check.interval.seconds": "2",
     **{key: str(value) for key, value in PROMPT.items()},
 }
-ENDS = {"stop": Node.stop, "kill9": Node.kill9, "power cut": power_cut}
 # The clients have started when none of them has a longer gap than this.
 STEADY_PAUSE_MS = 1500
 # Configs of a topic that is compacted all the time.
 KEPT = {"cleanup.policy": "compact", "segment.ms": 2000, "min.cleanable.dirty.ratio": 0.01, "max.compaction.lag.ms": 2000}
+
+
+def stop_and_clean_up(node):
+    """Follows the notes of `ottla check` about the return to an old release."""
+    node.stop()
+    notes = node.cluster.ctx.sh(os.environ["OTTLA_BIN"], "check", node.properties_path).out
+    for path in re.findall(r"move (\S+) out of the log directory", notes):
+        shutil.rmtree(path)
+    assert "remove directory.id" in notes
+    for path in node.work_dir.glob("*/meta.properties"):
+        path.write_text(re.sub("directory.id=.*\n", "", path.read_text()))
+
+
+ENDS = {"stop": Node.stop, "kill9": Node.kill9, "power cut": power_cut, "stop and clean up": stop_and_clean_up}
 
 
 class Load(Beside):
@@ -171,7 +185,7 @@ def test_older_release(ctx, release):
     for node in rolling.brokers:
         node.overrides["metadata.log.max.record.bytes.between.snapshots"] = "5000"
     rolling.change(rolling.brokers, "ottla")
-    rolling.change(rolling.brokers, "kafka")
+    rolling.change(rolling.brokers, "kafka", ends=["stop and clean up" if release < "3.6" else "stop"])
     rolling.end()
 
 

@@ -59,6 +59,10 @@ pub(super) fn changes(config: &BrokerConfig, image: &Image) -> Vec<String> {
         );
     }
     if Some(version) <= MetadataVersion::parse("3.6") {
+        if config.log_dirs.iter().any(|dir| *dir != config.metadata_log_dir) {
+            notes.push("before a return to a release older than 3.6.2, remove directory.id from each meta.properties, and delete each \
+                 meta.properties.copy".to_owned());
+        }
         let entries = config
             .log_dirs
             .iter()
@@ -67,7 +71,7 @@ pub(super) fn changes(config: &BrokerConfig, image: &Image) -> Vec<String> {
             .flatten();
         for entry in entries.filter(|entry| entry.file_name().to_string_lossy().ends_with("-stray")) {
             notes.push(format!(
-                "before a return to Apache Kafka 3.6 or older, move {} out of the log directory",
+                "before a return to a release older than 3.6.2, move {} out of the log directory",
                 entry.path().display()
             ));
         }

@@ -112,9 +112,7 @@ impl Check {
             }
             Err(error) => findings.problems.extend(error.problems),
         }
-        findings.report()?;
-        eprintln!("no problems found");
-        Ok(())
+        findings.report().inspect(|()| eprintln!("no problems found"))
     }
 
     fn write(&self, mut config: NewConfig, scratch: &Path) -> Result<PathBuf> {

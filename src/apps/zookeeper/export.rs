@@ -5,6 +5,7 @@ use std::time::SystemTime;
 
 use anyhow::{Context as _, Result, ensure};
 use base64::prelude::*;
+use ottla_config::ClientConfig;
 use ottla_metadata::{Delta, Image, Record};
 use serde::{Deserialize, Serialize};
 use sha2::{Digest as _, Sha256};
@@ -33,6 +34,18 @@ pub struct ExportOptions {
 }
 
 impl ExportOptions {
+    fn secrets(&self, own: &ClientConfig) -> Result<Vec<String>> {
+        let mut secrets = old_broker::secrets(own);
+        for path in self.secret_from.clone() {
+            let other = OldBroker {
+                path,
+                overrides: Vec::new(),
+            };
+            secrets.extend(old_broker::secrets(&other.load()?));
+        }
+        Ok(secrets)
+    }
+
     pub async fn run(&self) -> Result<()> {
         let output = &self.output;
         ensure!(
@@ -49,16 +62,7 @@ impl ExportOptions {
             "{} has no controller.quorum.voters",
             self.new_config.display()
         );
-        let mut secrets = old_broker::secrets(&old);
-        for path in &self.secret_from {
-            secrets.extend(old_broker::secrets(
-                &OldBroker {
-                    path: path.clone(),
-                    overrides: Vec::new(),
-                }
-                .load()?,
-            ));
-        }
+        let secrets = self.secrets(&old)?;
         let (znodes, mut findings) = (Znodes::read(&old).await?, Findings::default());
         let Conversion {
             cluster_id,

@@ -158,8 +158,6 @@ impl Node {
                 };
                 format!("{id}{}:{CONTROLLER_PORT}", node.name)
             });
-        // A node without a configuration file has a default.
-        settings.push(("controller.quorum.bootstrap.servers", String::new()));
         let quorum = if plan.has_dynamic_quorum {
             "controller.quorum.bootstrap.servers"
         } else {

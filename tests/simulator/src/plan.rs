@@ -172,6 +172,8 @@ impl Plan {
             .iter()
             .map(|(key, values)| (*key, self.seed.choose(key, values).to_owned()));
         let mut settings: Vec<_> = chosen.filter(|(_, value)| !value.is_empty()).collect();
+        // Removes the default of a node without a configuration file.
+        settings.push(("controller.quorum.bootstrap.servers", String::new()));
         settings.extend(REPLICATION_FACTORS.map(|key| (key, self.replication_factor.to_string())));
         settings.extend(MIN_ISRS.map(|key| (key, self.min_isr.to_string())));
         settings.extend(

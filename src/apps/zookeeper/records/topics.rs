@@ -73,7 +73,7 @@ impl Conversion<'_> {
                 "partition {partition_id} lists a replica twice. Reassign it"
             );
             // The controller elects a member of the ISR when its broker has registered.
-            let mut record = PartitionRecord {
+            let record = PartitionRecord {
                 partition_id,
                 topic_id,
                 isr: replicas.clone(),
@@ -86,28 +86,35 @@ impl Conversion<'_> {
                 partition_epoch: 0,
                 ..PartitionRecord::default()
             };
-            // A partition that has never had a leader has no state.
-            if let Some(znode) = self
-                .znodes
-                .all
-                .get(&format!("/brokers/topics/{name}/partitions/{partition_id}/state"))
-            {
-                let state: StateZnode =
-                    parse(znode).with_context(|| format!("state of partition {partition_id}"))?;
-                record.isr = state
-                    .isr
-                    .into_iter()
-                    .filter(|id| record.replicas.contains(id))
-                    .collect();
-                record.leader_recovery_state = state.leader_recovery_state;
-                record.leader_epoch = state.leader_epoch.saturating_add(1);
-                record.partition_epoch = znode.version.saturating_add(1);
-            }
-            if record.isr.is_empty() {
-                self.findings.problem(format!("{name}-{partition_id} has no in-sync replica. Run an unclean election, or delete the topic"));
-            }
-            self.add(record)?;
+            self.partition(name, record)?;
         }
         Ok(())
+    }
+
+    fn partition(&mut self, name: &str, mut record: PartitionRecord) -> Result<()> {
+        let partition_id = record.partition_id;
+        // A partition that has never had a leader has no state.
+        if let Some(znode) = self
+            .znodes
+            .all
+            .get(&format!("/brokers/topics/{name}/partitions/{partition_id}/state"))
+        {
+            let state: StateZnode =
+                parse(znode).with_context(|| format!("state of partition {partition_id}"))?;
+            record.isr = state
+                .isr
+                .into_iter()
+                .filter(|id| record.replicas.contains(id))
+                .collect();
+            record.leader_recovery_state = state.leader_recovery_state;
+            record.leader_epoch = state.leader_epoch.saturating_add(1);
+            record.partition_epoch = znode.version.saturating_add(1);
+        }
+        if record.isr.is_empty() {
+            self.findings.problem(format!(
+                "{name}-{partition_id} has no in-sync replica. Run an unclean election, or delete the topic"
+            ));
+        }
+        self.add(record)
     }
 }

@@ -142,11 +142,20 @@ fn every_record_is_understood_and_written_back_byte_for_byte() {
             let record = record.unwrap();
             let decoded = Record::decode(record.key.as_deref().unwrap(), record.value.as_deref()).unwrap();
             let encoded = decoded.encode().unwrap();
-            assert_eq!(
-                (Some(encoded.key), encoded.value),
-                (record.key, record.value),
-                "{decoded:?}"
-            );
+            // Ottla leaves out the topic id only for Apache Kafka 3.3 and 3.4, which need version 3.
+            if matches!(&decoded, Record::OffsetCommit(_, Some(value)) if value.topic_id.is_nil()) {
+                assert_eq!(
+                    Record::decode(&encoded.key, encoded.value.as_deref()).unwrap(),
+                    decoded
+                );
+                assert_eq!(encoded.value.unwrap()[..2], [0, 3]);
+            } else {
+                assert_eq!(
+                    (Some(encoded.key), encoded.value),
+                    (record.key, record.value),
+                    "{decoded:?}"
+                );
+            }
             *types.entry(decoded.type_number()).or_insert(0) += 1;
         }
     }
