@@ -7,8 +7,8 @@ import subprocess
 import time
 
 import pytest
-
 from _zookeeper import NODE_LOGIN, Application, Node, ZooKeeper, program, start, wait_in_sync, write
+
 from harness import eventually
 from inter_node import SCRAM
 from jvm import KAFKA_HOME, java_command
@@ -165,7 +165,7 @@ def test_old_export_and_missing_broker(ctx):
             checked.zookeeper("check", checked.old_config, "--output", checked.new_config, "--controllers", f"3000@{controller.controller}", *role)
         node.kill9()
         missing.kill9()
-        eventually(lambda: node.zookeeper("export", node.old_config, node.new_config, "--output", export), "the sessions end", timeout_s=30, interval_s=1)
+        eventually(lambda export=export: node.zookeeper("export", node.old_config, node.new_config, "--output", export), "the sessions end", timeout_s=30, interval_s=1)
     for imported, export in ((node, new), (controller, old)):
         imported.zookeeper("import", export, imported.new_config)
         imported.kind, imported.config = "ottla", imported.new_config

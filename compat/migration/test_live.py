@@ -5,8 +5,8 @@ import re
 import shutil
 
 import pytest
-
 from _zookeeper import Application, Node, ZooKeeper, program, start, wait_in_sync, write
+
 from harness import eventually
 
 pytestmark = [pytest.mark.ottla, pytest.mark.slow, pytest.mark.timeout(1200)]

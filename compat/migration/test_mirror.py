@@ -3,8 +3,8 @@
 import re
 
 import pytest
-
 from _mirrors import committed_records, end_offsets, group_offsets, send, topic_configs
+
 from cluster import BOTH, Cluster
 from harness import COMPAT, eventually
 from toolchains import older_kafka
