@@ -19,12 +19,13 @@ USER = "bob+1@EXAMPLE.COM"
 GCM = {"password.encoder.cipher.algorithm": "AES/GCM/NoPadding", "password.encoder.key.length": 256}
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(("release", "security", "settings", "successor"), [
-    pytest.param("2.4", (), {}, "3.9", id="2.4", marks=pytest.mark.slow),
-    pytest.param("2.8", ("digest",), {"inter.broker.protocol.version": "2.7"}, None, id="2.8", marks=pytest.mark.ci),
-    pytest.param("3.3", ("kerberos",), {}, None, id="3.3", marks=pytest.mark.slow),
-    pytest.param("3.6", ("tls", "digest"), GCM, "4.4", id="3.6", marks=pytest.mark.slow),
-    pytest.param("3.9", ("tls",), {}, "3.9", id="3.9", marks=pytest.mark.slow),
+    pytest.param("2.4", (), {}, "3.9", id="2.4"),
+    pytest.param("2.8", ("digest",), {"inter.broker.protocol.version": "2.7"}, None, id="2.8"),
+    pytest.param("3.3", ("kerberos",), {}, None, id="3.3"),
+    pytest.param("3.6", ("tls", "digest"), GCM, "4.4", id="3.6"),
+    pytest.param("3.9", ("tls",), {}, "3.9", id="3.9"),
 ])
 def test_import(ctx, release, security, settings, successor):
     """Three brokers are imported with an open transaction, a crashed broker and a reassignment. Release 3.9 gets a dedicated controller."""
@@ -32,6 +33,8 @@ def test_import(ctx, release, security, settings, successor):
     first, second, third = brokers = [Node(ctx, release, zookeeper, node_id, settings) for node_id in (1, 2, 3)]
     dedicated = [Node(ctx, release, zookeeper, 3000, settings)] if release == "3.9" else []
     nodes, export = brokers + dedicated, ctx.work_dir / "cluster.export"
+    # The first broker becomes the controller, which accepts a move to a crashed broker until its session ends.
+    start([first])
     start(brokers)
     application = Application(ctx, brokers)
     application.run(*["write", "commit", "write", "abort"] * 5)
@@ -125,8 +128,7 @@ def visible_topics(ctx, node, login):
     return ctx.tool("kafka-topics", "--bootstrap-server", node.internal, "--command-config", config, "--list").lines
 
 
-@pytest.mark.slow
-@pytest.mark.parametrize("release", ["2.4", "3.9"])
+@pytest.mark.parametrize("release", ["2.4", pytest.param("3.9", marks=pytest.mark.ci)])
 def test_undo(ctx, release):
     """The old broker refuses imported directories, and runs again after the undo. The export is then outdated."""
     zookeeper = ZooKeeper(ctx, release)

@@ -83,4 +83,5 @@ seeds! {
     108017 the_metadata_log_rejects_a_zeroed_offset
     111055 recovery_rejects_a_zeroed_offset
     112048 a_new_quorum_leader_keeps_its_replicas
+    230071 an_unreadable_segment_before_an_empty_one_is_repaired
 }

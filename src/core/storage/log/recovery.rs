@@ -146,6 +146,11 @@ impl<'a> Recovery<'a> {
             kept -= 1;
             let (position, offset) = self.scan(previous, Some(last.base_offset()))?.end;
             if offset < last.base_offset() && (self.is_uncompacted || position < previous.size_bytes()) {
+                // A read error is not a torn write, and the repair needs the base offset of the next segment.
+                match check_readable(previous, position) {
+                    Err(error) if error.is_damage() => break,
+                    read => read?,
+                }
                 self.may_have_removed = true;
                 segments
                     .drain(kept..)
@@ -167,10 +172,7 @@ impl<'a> Recovery<'a> {
         let scanned = scan.run()?;
         // Recovery may truncate the bytes after the last intact batch. They must be readable, because a read error is not a torn write.
         if end_offset.is_none() {
-            let mut file = &*segment.open_log()?;
-            file.seek(SeekFrom::Start(scanned.end.0))
-                .and_then(|_| std::io::copy(&mut file, &mut std::io::sink()))
-                .map_err(StorageError::io("read", &segment.log().path()))?;
+            check_readable(segment, scanned.end.0)?;
         }
         Ok(scanned)
     }
@@ -323,6 +325,15 @@ impl<'a> Recovery<'a> {
         });
         undecided.fold(range.first_offset, i64::min)
     }
+}
+
+fn check_readable(segment: &Segment, from_position: u64) -> Result<()> {
+    let mut file = &*segment.open_log()?;
+    let read = file
+        .seek(SeekFrom::Start(from_position))
+        .and_then(|_| std::io::copy(&mut file, &mut std::io::sink()));
+    read.map(drop)
+        .map_err(StorageError::io("read", &segment.log().path()))
 }
 
 fn has_usable_indexes(segment: &Segment) -> bool {
