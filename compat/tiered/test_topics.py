@@ -176,8 +176,9 @@ def test_share_group(ctx):
     ctx.tool("kafka-topics", "--create", "--topic", "dlq.t", "--config", "errors.deadletterqueue.group.enable=true", broker=cluster[1])
     configs = "share.auto.offset.reset=earliest,errors.deadletterqueue.topic.name=dlq.t,errors.deadletterqueue.copy.record.enable=true"
     ctx.tool("kafka-configs", "--alter", "--group", "g", "--add-config", configs, broker=cluster[1])
-    result = ctx.tool("kafka-console-share-consumer", "--topic", "t", "--group", "g", "--max-messages", len(values), "--reject", broker=cluster[1])
-    expect_eq(result.out.split(), values)
+    # The consumer keeps running, because a group without members postpones the writes to a slow queue.
+    consumer = ctx.tool_start("kafka-console-share-consumer", "--topic", "t", "--group", "g", "--reject", broker=cluster[1])
+    eventually(lambda: consumer.out.split() == values, "the consumer has all records", timeout_s=60)
     expect_eq(sorted(ctx.consume("dlq.t", len(values), broker=cluster[1])), sorted(values))
 
 
