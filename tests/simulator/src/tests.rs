@@ -84,4 +84,5 @@ seeds! {
     111055 recovery_rejects_a_zeroed_offset
     112048 a_new_quorum_leader_keeps_its_replicas
     230071 an_unreadable_segment_before_an_empty_one_is_repaired
+    240222 the_scrubber_ignores_the_epochs_of_deleted_records
 }

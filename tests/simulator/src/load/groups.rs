@@ -148,8 +148,10 @@ impl Group {
         }
     }
 
-    /// A record whose acceptance was confirmed must not be accepted again.
+    /// A record whose acceptance was confirmed must not reach a later member. Concurrent members can both succeed, because
+    /// acknowledgements below the start offset are ignored, as in Apache Kafka.
     async fn share(&self, end: Instant) -> Result<()> {
+        let confirmed = self.accepted.borrow().clone();
         let (mut consumer, mut accepted) =
             (ShareConsumer::new(connect().await?, self.name, TOPIC), Vec::new());
         while Instant::now() < end {
@@ -165,10 +167,8 @@ impl Group {
         }
         ensure!(!one_in(4), "the member has crashed");
         consumer.close().await?;
-        if let Some(position) = accepted
-            .into_iter()
-            .find(|position| !self.accepted.borrow_mut().insert(*position))
-        {
+        self.accepted.borrow_mut().extend(&accepted);
+        if let Some(position) = accepted.iter().find(|position| confirmed.contains(*position)) {
             fail(format!(
                 "the share group has accepted {position:?} of {TOPIC} twice"
             ));
