@@ -180,7 +180,7 @@ fn choose_voters(brokers: &BTreeMap<i32, Registration>, inter_broker: &str) -> R
     Ok(voters)
 }
 
-/// Adapts a problem of `ottla check`, whose advice assumes that the operator edits the file.
+/// Rewrites the advice of `ottla check` for a generated file, in which manual changes would be overwritten.
 fn with_advice(problem: String) -> String {
     const GUIDE: &str = "See \"Secure the controller listener\" in docs/operating/zookeeper.md";
     if problem.contains(&format!("add {ANONYMOUS}")) {

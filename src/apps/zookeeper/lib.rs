@@ -1,10 +1,7 @@
 //! `ottla zookeeper`: converts a stopped cluster of Apache Kafka 2.4 to 3.9 from ZooKeeper to KRaft (decision 46).
 //!
-//! ```text
-//! check    znodes -> records, and old_broker -> new_config; both are tested as for a start
-//! export   znodes -> records -> one file
-//! import   that file -> topic ids, meta.properties and a metadata snapshot in the directories of a node
-//! ```
+//! `check` and `export` read the `znodes`, and convert them to metadata `records`. `check` also creates the `new_config` of a
+//! node. `import` writes the topic ids, `meta.properties` and the exported metadata into its log directories.
 
 mod check;
 mod export;

@@ -51,7 +51,7 @@ impl Znodes {
                     let mut znodes = Self::read_from(session)
                         .await
                         .with_context(|| format!("failed to read from ZooKeeper at {server}"))?;
-                    // The next controller would discard these requests.
+                    // With this setting, Apache Kafka ignores the deletion markers and keeps the topics.
                     if !broker.flag("delete.topic.enable", true)? {
                         znodes
                             .all

@@ -110,7 +110,7 @@ impl Image {
         }
     }
 
-    /// Includes the brokers that have replicas but no registration, as after an import from ZooKeeper.
+    /// Returns whether several brokers are registered or have replicas. After an import from ZooKeeper, none is registered yet.
     pub fn has_several_brokers(&self) -> bool {
         self.brokers.len() > 1 || self.topics.broker_count() > 1
     }
