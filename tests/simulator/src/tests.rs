@@ -85,4 +85,6 @@ seeds! {
     112048 a_new_quorum_leader_keeps_its_replicas
     230071 an_unreadable_segment_before_an_empty_one_is_repaired
     240222 the_scrubber_ignores_the_epochs_of_deleted_records
+    240330 many_small_ranges_are_repaired_over_a_slow_link
+    240386 an_election_compares_logs_across_many_epochs
 }

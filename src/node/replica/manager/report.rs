@@ -11,8 +11,11 @@ use ottla_storage::dirs::LogDir;
 use crate::log_dirs::unwritable::WRITABLE_BYTES;
 use crate::{Partition, ReplicaManager};
 
-/// Maximum number of leader epochs in the report of a log. The controller cannot compare it with a log that ends before them.
-const EPOCHS_MAX: usize = 8;
+/// Number of leader epochs that the logs of a report share, which limits them to 850 KB of a heartbeat. The controller cannot compare
+/// a log with one that ends before its reported epochs.
+const REPORT_EPOCHS: usize = 1 << 16;
+/// Minimum share of one log in [`REPORT_EPOCHS`].
+const LOG_EPOCHS_MIN: usize = 8;
 /// A log directory hangs if one write takes this long. A saturated disk usually delays a write for less than a second.
 const HANGING_AFTER: Duration = Duration::from_secs(5);
 
@@ -89,14 +92,15 @@ impl ReplicaManager {
             let state = image.topics.by_id(id.topic_id)?.partitions.get(&id.partition)?;
             (state.replicas.len() > 1 && !partition.is_offline()).then_some(state)
         };
-        for partition in image
+        let leaderless: Vec<_> = image
             .topics
             .offline_or_reassigning()
             .flat_map(|topic| self.of_topic(&topic.name))
-        {
-            if replicated(&partition).is_some_and(|state| state.isr.is_empty()) {
-                report.leaderless.push(reported_log(partition.id(), &partition));
-            }
+            .filter(|partition| replicated(partition).is_some_and(|state| state.isr.is_empty()))
+            .collect();
+        for partition in &leaderless {
+            let epochs_max = (REPORT_EPOCHS / leaderless.len()).max(LOG_EPOCHS_MIN);
+            report.leaderless.push(reported_log(partition, epochs_max));
         }
         for log in self.dirs.damaged_logs() {
             let (topic_id, partition) = (log.topic_id(), log.topic_partition().partition);
@@ -111,7 +115,7 @@ impl ReplicaManager {
     }
 }
 
-fn reported_log(id: TopicIdPartition, partition: &Partition) -> ReportedLog {
+fn reported_log(partition: &Partition, epochs_max: usize) -> ReportedLog {
     // Read the epoch of the role first, not that of the image: the log can grow until the partition has applied the image.
     let (leader_epoch, log) = (partition.leader_epoch(), partition.log());
     let (end_offset, mut entries) = (log.log_end_offset(), log.epoch_entries());
@@ -119,14 +123,14 @@ fn reported_log(id: TopicIdPartition, partition: &Partition) -> ReportedLog {
     let first_epoch_start = entries.first().map_or(0, |first| first.start_offset);
     let start_offset = log.log_start_offset().max(first_epoch_start);
     entries.retain(|entry| entry.start_offset < end_offset || start_offset >= end_offset);
-    let latest = entries.iter().skip(entries.len().saturating_sub(EPOCHS_MAX));
+    let latest = entries.iter().skip(entries.len().saturating_sub(epochs_max));
     let epochs = latest.map(|entry| ReportedEpoch {
         epoch: entry.epoch,
         start_offset: entry.start_offset,
     });
     ReportedLog {
-        topic_id: id.topic_id,
-        partition: id.partition,
+        topic_id: partition.id().topic_id,
+        partition: partition.id().partition,
         leader_epoch,
         start_offset,
         end_offset,

@@ -50,6 +50,8 @@ pub const DEBUGGING_REPLICA_ID: i32 = -2;
 /// Maximum number of partitions that a node repairs at the same time.
 const CONCURRENT_ROUNDS_MAX: usize = 4;
 const FETCH_BYTES: i32 = 1 << 20;
+/// Bytes that are fetched after a damaged range. The next batch confirms the offsets and the epochs of the range.
+const FETCH_MARGIN_BYTES: u64 = 4 << 10;
 const FETCH_TIMEOUT: Duration = Duration::from_secs(10);
 /// Delay after a round that a prompt retry cannot improve: records are lost, or the local disk is full.
 const SLOW_RETRY: Duration = Duration::from_secs(30);
@@ -460,6 +462,15 @@ impl Repairs {
     }
 }
 
+/// Returns the size of the fetch at `offset`. The first fetch of a damaged range has about its size, because a segment can have many
+/// small ranges.
+fn fetch_bytes(partition: &Partition, offset: i64) -> i32 {
+    let ranges = partition.log().damaged_ranges();
+    let range = ranges.iter().find(|range| range.first_offset == offset);
+    let bytes = range.and_then(|range| i32::try_from(range.end - range.position + FETCH_MARGIN_BYTES).ok());
+    bytes.map_or(FETCH_BYTES, |bytes| bytes.min(FETCH_BYTES))
+}
+
 async fn fetch(
     client: &dyn Leader,
     partition: &Partition,
@@ -486,7 +497,7 @@ async fn fetch(
             offset,
             last_fetched_epoch: NO_EPOCH,
             log_start_offset: -1,
-            max_bytes: FETCH_BYTES,
+            max_bytes: fetch_bytes(partition, offset),
             directory_id: Uuid::nil(),
             high_watermark: None,
         }],

@@ -77,7 +77,13 @@ fn the_report_contains_the_damage_and_the_log_of_a_partition_without_a_leader() 
     }
     assert_eq!(node.manager.report(), ReplicaReport::default());
     node.partition(0).log().rescan(0).unwrap();
-    // Epoch 6 has no records.
+    for _ in 0..20 {
+        node.lead_by(NODE_ID);
+        node.partition(0)
+            .append_blocking(batch(1), AppendOrigin::Client, Acks::All, 0)
+            .unwrap();
+    }
+    // Epoch 26 has no records.
     node.lead_by(NODE_ID);
     node.change(PartitionChangeRecord {
         leader: NO_LEADER,
@@ -93,5 +99,6 @@ fn the_report_contains_the_damage_and_the_log_of_a_partition_without_a_leader() 
         .iter()
         .map(|entry| (entry.epoch, entry.start_offset))
         .collect();
-    assert_eq!((log.leader_epoch, log.end_offset, epochs), (7, 4, vec![(5, 0)]));
+    let expected = [(5, 0)].into_iter().chain((6..26).zip(4..)).collect();
+    assert_eq!((log.leader_epoch, log.end_offset, epochs), (27, 24, expected));
 }

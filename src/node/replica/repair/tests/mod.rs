@@ -24,10 +24,14 @@ struct Unresponsive(AtomicU64);
 impl Leader for Unresponsive {
     fn fetch(
         &self,
-        _: Fetch,
+        fetch: Fetch,
         _: Vec<TopicIdPartition>,
         limit: Duration,
     ) -> BoxFuture<'_, Result<Fetched, PeerError>> {
+        assert!(
+            fetch.partitions[0].max_bytes < 8 << 10,
+            "only one small batch is damaged"
+        );
         self.0.fetch_add(1, Ordering::Relaxed);
         Box::pin(async move {
             tokio::time::advance(limit).await;
