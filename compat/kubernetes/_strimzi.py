@@ -1,5 +1,6 @@
 """The objects that Strimzi 1.2 creates for a cluster `c`. The operator itself is in no package registry."""
 
+import json
 import shutil
 from pathlib import Path
 
@@ -9,6 +10,8 @@ import build
 import toolchains
 from harness import eventually
 
+METRICS_CONFIG = {"rules": [{"pattern": "<>(current-state): (.+)", "name": "own_state", "value": 1, "labels": {"$1": "$2"}},
+                            {"pattern": "type=raft-(channel)?-?metrics><>(.+):", "name": "own_raft$1metrics_$2"}]}
 CLUSTER_ID, METADATA_VERSION = "-Gs4gNwrQNCQxbCw9sKi-w", "4.3-IV0"
 CONFIG_DIR, COMBINED = "/opt/kafka/custom-config", "broker,controller"
 
@@ -76,7 +79,8 @@ class Cluster:
     def write_config_map(self, node, level="INFO"):
         text = "".join(f"{key}={value}\n" for key, value in self.config(node).items())
         loggers = f"rootLogger.level = INFO\nlogger.requests.name = kafka.request.logger\nlogger.requests.level = {level}\n"
-        self.create("ConfigMap", f"c-pool-{node}", data={"server.config": text, "cluster.id": CLUSTER_ID, "metadata.version": METADATA_VERSION, "log4j2.properties": loggers})
+        self.create("ConfigMap", f"c-pool-{node}", data={"server.config": text, "cluster.id": CLUSTER_ID, "metadata.version": METADATA_VERSION, "log4j2.properties": loggers,
+                                                         "metrics-config.json": json.dumps(METRICS_CONFIG)})
 
     def launch(self, node, is_kafka=False):
         """Replaces the pod of a node."""

@@ -43,9 +43,9 @@ def test_operator_calls(ctx, release):
     states = [re.search(r'current_state="(\w+)"', page)[1] for page in pages]
     expect_eq(sorted(states), ["follower", "follower", "leader", "observer"])
     for state, page in zip(states, pages, strict=True):
-        own = ("metrics_append_records_rate", "metrics_commit_latency_avg") if state == "leader" else ("metrics_fetch_records_rate", "channelmetrics_incoming_byte_total")
+        own = ("metrics_append_records_rate", "metrics_commit_latency_avg") if state == "leader" else ("metrics_fetch_records_rate", "channelmetrics_incoming_byte")
         for name in own:
-            expect(float(re.search(rf"^kafka_server_raft{name} (\S+)", page, re.MULTILINE)[1]) > 0, f"{name} of the {state}")
+            expect(float(re.search(rf"^own_raft{name} (\S+)", page, re.MULTILINE)[1]) > 0, f"{name} of the {state}")
     controller, broker = f"{cluster.host(0)}:9090", f"{cluster.host(3)}:9091"
     expect_eq(len(re.findall("Leader|Follower", admin(cluster, f"{TOOLS}.MetadataQuorumCommand", controller, "describe", "--replication"))), 3)
     expect(re.search(r"metadata.version.*FinalizedVersionLevel: 4.3-IV0", admin(cluster, f"{TOOLS}.FeatureCommand", broker, "describe")), "the version differs")

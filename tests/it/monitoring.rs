@@ -1,7 +1,5 @@
 //! Tests of the metrics that alerts depend on, and of the listener that serves only metrics.
 
-use std::collections::BTreeSet;
-
 use kafka_protocol::messages::metadata_request::MetadataRequestTopic;
 use kafka_protocol::messages::offset_fetch_request::OffsetFetchRequestTopic;
 use kafka_protocol::messages::{
@@ -10,7 +8,6 @@ use kafka_protocol::messages::{
 };
 use kafka_protocol::protocol::StrBytes;
 use ottla_base::Uuid;
-use ottla_monitoring::metrics::families::ALL;
 use ottla_storage::batch::{BatchHeader, HEADER_BYTES};
 
 use crate::acls::AUTHORIZER;
@@ -55,6 +52,10 @@ fn the_coordinator_reports_the_lag_of_partitions_on_other_brokers() {
 
     second.close();
     assert!(lags().iter().all(|lag| lag.is_nan()), "{:?}", lags());
+    let leader = r#"kafka_topic_partition_leader{topic="remote",partition="0"}"#;
+    until("another broker reports the offline partition", || {
+        metrics(&first).get(leader) == Some(&-1.0)
+    });
 }
 
 #[test]
@@ -312,16 +313,40 @@ fn the_console_port_of_a_secured_cluster_serves_no_metrics() {
 }
 
 #[test]
-fn alert_rules_use_only_metrics_that_exist() {
-    let rules = include_str!("../../docs/operating/prometheus/alerts.yml");
-    let words = rules.split(|c: char| !c.is_ascii_alphanumeric() && c != '_');
-    let is_metric = |word: &&str| {
-        ["kafka_", "ottla_", "process_"]
-            .iter()
-            .any(|prefix| word.starts_with(prefix))
-    };
-    let mut unknown: BTreeSet<&str> = words.filter(is_metric).collect();
-    assert!(!unknown.is_empty());
-    unknown.retain(|name| ALL.iter().all(|family| family.name != *name));
-    assert_eq!(unknown, BTreeSet::new());
+fn a_rule_file_is_reloaded_and_never_served_without_its_authentication() {
+    let (address, file) = (free_address(), tempfile::NamedTempFile::new().unwrap());
+    std::fs::write(&file, "httpServer: {authentication: {basic: {}}}").unwrap();
+    let _node = Node::start_with(&[
+        ("ottla.metrics.listeners", &address),
+        ("ottla.metrics.exporter.file", file.path().to_str().unwrap()),
+    ]);
+    let get = |path| get_as(address.parse().unwrap(), "localhost", path);
+    assert_eq!(
+        [get("/metrics").status, get("/metrics?names=confluent").status],
+        [500, 500]
+    );
+    for (name, served) in [("first", "first"), ("second", "second"), ("[invalid", "second")] {
+        std::fs::write(&file, format!("rules: [{{pattern: BrokerState, name: {name}}}]")).unwrap();
+        let page = get("/").body;
+        assert!(
+            page.contains(&format!("\n{served} 3\n")) && !page.contains("\nkafka_"),
+            "{page}"
+        );
+    }
+}
+
+#[test]
+fn waiting_fetches_and_closed_connections_are_counted() {
+    let node = Node::start_with(&[HERE]);
+    let mut client = node.client();
+    let topic = create_topic(&mut client, "t");
+    client.send(12, &fetch_request(&topic, 12, 0, 600_000).with_min_bytes(1));
+    let waiting = r#"kafka_server_delayedoperationpurgatory_numdelayedoperations{delayedOperation="Fetch"}"#;
+    let closed = r#"kafka_server_socket_server_metrics_connection_close_total{listener="PLAINTEXT"}"#;
+    until("the fetch waits", || metrics(&node)[waiting] == 1.0);
+    let before = metrics(&node)[closed];
+    write(&node, &topic, "a");
+    until("the fetch has ended", || {
+        metrics(&node)[waiting] == 0.0 && metrics(&node)[closed] > before
+    });
 }

@@ -14,6 +14,22 @@ groups:
         for: 1m
         labels: {severity: critical}
         annotations: {summary: "No node serves metrics."}
+      # The other nodes report a missing node, even if its target has been removed.
+      - alert: BrokersFenced
+        expr: max(kafka_controller_kafkacontroller_fencedbrokercount{job="kafka"}) > 0
+        for: 2m
+        labels: {severity: warning}
+        annotations: {summary: "{{ $value }} registered brokers are stopped or cannot reach the controller."}
+      - alert: VotersMissing
+        expr: max(kafka_server_raftmetrics_number_of_voters{job="kafka"}) - count(kafka_server_raftmetrics_current_state{job="kafka", current_state=~"leader|follower"}) > 0
+        for: 2m
+        labels: {severity: warning}
+        annotations: {summary: "{{ $value }} voters of the quorum serve no metrics or have no leader."}
+      - alert: MetadataLag
+        expr: kafka_server_raftmetrics_log_end_offset{job="kafka"} < scalar(max(kafka_server_raftmetrics_high_watermark{job="kafka"} offset 2m))
+        for: 2m
+        labels: {severity: warning}
+        annotations: {summary: "{{ $labels.instance }} lacks metadata records that were committed 2 minutes ago."}
       - alert: NoActiveController
         expr: absent(kafka_controller_kafkacontroller_activecontrollercount{job="kafka"} == 1)
         for: 1m

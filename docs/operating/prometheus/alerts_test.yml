@@ -30,6 +30,29 @@ tests:
         eval_time: 20m
         exp_samples: []
 
+  - name: the target of a combined node is removed, and another node stops fetching metadata
+    interval: 1m
+    input_series:
+      - {series: 'up{job="kafka", instance="a"}', values: 1x30}
+      - {series: 'kafka_controller_kafkacontroller_activecontrollercount{job="kafka", instance="a"}', values: 1x30}
+      - {series: 'kafka_controller_kafkacontroller_fencedbrokercount{job="kafka", instance="a"}', values: 0x10 1x20}
+      - {series: 'kafka_server_raftmetrics_number_of_voters{job="kafka", instance="a"}', values: 3x30}
+      - {series: 'kafka_server_raftmetrics_current_state{job="kafka", instance="a", current_state="leader"}', values: 1x30}
+      - {series: 'kafka_server_raftmetrics_current_state{job="kafka", instance="b", current_state="follower"}', values: 1x30}
+      - {series: 'kafka_server_raftmetrics_current_state{job="kafka", instance="c", current_state="follower"}', values: 1x10 stale}
+      - {series: 'kafka_server_raftmetrics_high_watermark{job="kafka", instance="a"}', values: 50+120x30}
+      - {series: 'kafka_server_raftmetrics_log_end_offset{job="kafka", instance="d"}', values: 0+120x10 1200x20}
+    promql_expr_test:
+      - expr: count by (alertname) (ALERTS)
+        eval_time: 10m
+        exp_samples: []
+      - expr: count by (alertname) (ALERTS{alertstate="firing"})
+        eval_time: 15m
+        exp_samples:
+          - {labels: '{alertname="BrokersFenced"}', value: 1}
+          - {labels: '{alertname="VotersMissing"}', value: 1}
+          - {labels: '{alertname="MetadataLag"}', value: 1}
+
   - name: one node is down
     interval: 1m
     input_series:

@@ -5,7 +5,6 @@ use std::sync::Arc;
 use ottla_config::ConsoleSettings;
 use ottla_console::Console;
 use ottla_monitoring::metrics;
-use ottla_net::ConnectionCounts;
 
 use super::Broker;
 use super::broker_role::BrokerRole;
@@ -21,8 +20,7 @@ pub(super) async fn open(broker: &Broker) -> Option<HttpSites> {
     if settings.listeners.is_empty() && settings.metrics_listeners.is_empty() {
         return None;
     }
-    let counts: ConnectionCounts = broker.server.admission();
-    let handshakes = counts.clone();
+
     let cleaner = broker.broker_role.as_ref().and_then(BrokerRole::cleaner_stats);
     let lifecycle = broker
         .broker_role
@@ -30,10 +28,7 @@ pub(super) async fn open(broker: &Broker) -> Option<HttpSites> {
         .map(|role| Arc::downgrade(&role.lifecycle));
     let sources = metrics::Sources {
         node: broker.node.clone(),
-        connections: Box::new(move || counts.open_by_listener()),
-        failed_handshakes: Box::new(move |listener| {
-            handshakes.of(listener).failed_handshakes(&listener.name)
-        }),
+        connections: broker.server.admission(),
         cleaner: cleaner.map(|stats| Box::new(stats) as Box<_>),
     };
     let metrics = metrics::Endpoint::open(&settings, sources).await;

@@ -182,7 +182,7 @@ enum Command {
     /// Print the contents of log segments, indexes and snapshots, like kafka-dump-log.sh.
     DumpLog(dump_log::DumpLog),
     /// Check whether a node would start, and whether a running one can be reached.
-    Check(serve::Serve),
+    Check(check::Check),
     /// Convert a cluster that uses ZooKeeper to KRaft: check, export and import.
     #[command(subcommand, after_help = ottla_zookeeper::EXAMPLES)]
     Zookeeper(ottla_zookeeper::Command),

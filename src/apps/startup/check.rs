@@ -5,14 +5,15 @@
 //! decision to format, and [`Preflight`].
 
 use std::net::{TcpStream, ToSocketAddrs};
-use std::path::Path;
+use std::path::{Path, PathBuf};
 use std::process::ExitCode;
 use std::sync::Arc;
 use std::time::Duration;
 
 use nix::unistd::{AccessFlags, access};
 use ottla_broker::{Listening, Preflight};
-use ottla_config::{Address, BrokerConfig, Listener};
+use ottla_config::{Address, BrokerConfig, Listener, Settings as _, keys};
+use ottla_monitoring::metrics::Catalog;
 use ottla_offline::config;
 use ottla_offline::system_error::explain;
 use ottla_storage::dirs::{MetaProperties, lock_holder, was_closed_cleanly};
@@ -23,6 +24,16 @@ use super::serve::Serve;
 
 const CONNECT_WAIT_MAX: Duration = Duration::from_secs(2);
 
+#[derive(clap::Args)]
+pub struct Check {
+    #[command(flatten)]
+    node: Serve,
+    /// Check these files of Prometheus rules or Grafana dashboards instead of the node. Lists the queries that will have no data, and
+    /// fails if there are any.
+    #[arg(long, value_name = "FILE", num_args = 1..)]
+    queries: Vec<PathBuf>,
+}
+
 /// Collected findings. Only problems make the command fail.
 #[derive(Default)]
 struct Findings {
@@ -31,14 +42,19 @@ struct Findings {
     warnings: usize,
 }
 
-pub fn run(arguments: &Serve) -> ExitCode {
-    let findings = Findings::of(arguments);
+pub fn run(Check { node, queries }: &Check) -> ExitCode {
+    let findings = if queries.is_empty() {
+        Findings::of(node)
+    } else {
+        Findings::of_queries(node, queries)
+    };
     println!("{}", findings.lines.join("\n"));
     match (findings.problems, findings.warnings) {
+        (1.., _) if !queries.is_empty() => return ExitCode::FAILURE,
         (0, 0) => println!("no problems found"),
         (0, _) => println!("the node can start, but check the warnings about its security"),
         (problems, _) => {
-            println!("{problems} of these prevent a start or make the node unreachable");
+            println!("{problems} of these prevent a start or make the node or its metrics unreachable");
             return ExitCode::FAILURE;
         }
     }
@@ -66,6 +82,65 @@ impl Findings {
             (_, Err(error)) => findings.problem(format!("failed to start threads: {error}")),
         }
         findings
+    }
+
+    fn of_queries(arguments: &Serve, files: &[PathBuf]) -> Self {
+        let mut findings = Self::default();
+        match arguments.load(&arguments.container()) {
+            Ok(config) => findings.add_metrics(&config, files),
+            Err(error) => error
+                .problems
+                .iter()
+                .for_each(|problem| findings.problem(problem)),
+        }
+        findings
+    }
+
+    /// Checks the rules of the JMX exporter, and the queries in `files`.
+    fn add_metrics(&mut self, config: &BrokerConfig, files: &[PathBuf]) {
+        let rules = match config.get(keys::OTTLA_METRICS_EXPORTER_FILE) {
+            path if !path.is_empty() => format!(
+                "{path} with version {}.x of the JMX exporter",
+                config.get(keys::OTTLA_METRICS_EXPORTER_VERSION)
+            ),
+            _ if files.is_empty() => return,
+            _ => format!(
+                "ottla.metrics.names={}, because no file of the JMX exporter is configured",
+                config.get(keys::OTTLA_METRICS_NAMES)
+            ),
+        };
+        let catalog = match Catalog::of(config) {
+            Ok(catalog) => catalog,
+            Err(error) => return self.problem(error.to_string()),
+        };
+        self.good(format!("the metrics have the names of {rules}"));
+        for file in files {
+            self.add_queries(&catalog, file);
+        }
+    }
+
+    fn add_queries(&mut self, catalog: &Catalog, file: &Path) {
+        let shown = file.display();
+        let report = match catalog.check_file(file) {
+            Ok(report) => report,
+            Err(error) => return self.problem(format!("{shown}: {error}")),
+        };
+        let (checked, with_data) = (report.checked, report.checked - report.without_data.len());
+        self.note(format!(
+            "{shown}: {with_data} of {checked} queries for Kafka nodes have all of their metrics"
+        ));
+        for (title, selectors) in report.without_data {
+            self.problem(format!(
+                "{title}: no data for {} ({shown})",
+                Vec::from_iter(selectors).join(", ")
+            ));
+        }
+        if !report.other_metrics.is_empty() {
+            self.note(format!(
+                "{shown}: these metrics must come from other targets: {}",
+                Vec::from_iter(report.other_metrics).join(", ")
+            ));
+        }
     }
 
     fn good(&mut self, text: impl AsRef<str>) {
@@ -111,6 +186,7 @@ impl Findings {
             .ignored_settings_note()
             .into_iter()
             .for_each(|note| self.note(note));
+        self.add_metrics(config, &[]);
         let preflight = runtime.block_on(Preflight::run(config));
         let directories = config::directories(config);
         match plan_format(config, source) {

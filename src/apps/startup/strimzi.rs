@@ -129,9 +129,10 @@ fn load() -> Result<BrokerConfig> {
         );
     } else if std::env::var_os("KAFKA_JMX_EXPORTER_ENABLED").is_some_and(|value| value == "true") {
         defaults.push((keys::OTTLA_METRICS_LISTENERS.name(), ":9404".to_owned()));
-        info!(
-            "the metrics have the names of Strimzi's example rules; the rules of spec.kafka.metricsConfig are not applied"
-        );
+        defaults.push((
+            keys::OTTLA_METRICS_EXPORTER_FILE.name(),
+            format!("{CONFIG_DIR}/metrics-config.json"),
+        ));
     }
     let container = ContainerSettings {
         defaults: defaults

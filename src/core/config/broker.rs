@@ -14,6 +14,7 @@ use super::def::{ConfigDef, Default};
 use super::defs::{self, Scope};
 use super::error::SettingError;
 use super::java_options::JavaOptions;
+use super::jmx;
 use super::keys;
 use super::listeners::{self, ListenerSettings, Listeners};
 use super::peer_connections;
@@ -176,8 +177,7 @@ impl BrokerConfig {
             return Err(StartError { problems });
         }
         config.notices.add_security(start.notices);
-        let java = startup_warnings::of_java(&config, source.environment);
-        config.notices.warnings.extend(java);
+        config.notices.warnings.extend(jmx::warnings(source.environment));
         Ok(config)
     }
 
@@ -202,6 +202,7 @@ impl BrokerConfig {
         resolve_references(&mut originals, source.environment)?;
         let deprecation = startup_warnings::of_broker_id(&originals);
         copy_node_id(&mut originals);
+        jmx::add_defaults(&mut originals, source.environment);
         let tiering = keys::REMOTE_LOG_STORAGE_SYSTEM_ENABLE.name();
         if originals.contains_key(keys::OTTLA_TIERED_URL.name()) && !originals.contains_key(tiering) {
             insert(&mut originals, tiering, "true", ValueLocation::BuiltIn);

@@ -288,36 +288,6 @@ fn ignored_settings_are_reported_once() {
 }
 
 #[test]
-fn a_jmx_agent_produces_a_hint_to_the_metrics() {
-    let notices = |options: &str, console: &str| {
-        let environment = |name: &str| (name == "KAFKA_OPTS").then(|| options.to_owned());
-        let overrides = [("ottla.console.listeners".to_owned(), console.to_owned())];
-        let source = Source {
-            file: None,
-            overrides: &overrides,
-            environment: &environment,
-        };
-        BrokerConfig::load(&source).expect("starts").notices().join("\n")
-    };
-    for (options, at) in [
-        ("-Xmx1g -javaagent:/opt/jmx.jar=7071:/etc/kafka.yml", "=:7071 "),
-        (
-            "-javaagent:/opt/jmx.jar=0.0.0.0:7071:/etc/kafka.yml",
-            "=0.0.0.0:7071 ",
-        ),
-        ("-javaagent:/opt/other.jar", "=host:port "),
-    ] {
-        let warnings = notices(options, "");
-        assert!(
-            warnings.contains(&format!("ottla.metrics.listeners{at}serves")),
-            "{warnings}"
-        );
-        assert_eq!(notices(options, "localhost:9644"), "");
-    }
-    assert_eq!(notices("-Xmx1g", ""), "");
-}
-
-#[test]
 fn containers_are_configured_by_variables() {
     let load = |variables: &[(&str, &str, &str)], file: Option<&Path>| {
         let own = |text: &&str| (*text).to_owned();

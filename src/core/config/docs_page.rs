@@ -33,7 +33,8 @@ The first value that exists applies: topic or group, dynamic broker setting, dyn
 - Unknown settings are ignored with a warning.
 - Of the JVM options in `KAFKA_OPTS`, these have an effect: `-Djava.security.auth.login.config`, `-Djava.security.krb5.conf`,
   `-Djava.security.krb5.realm`, `-Dorg.apache.kafka.sasl.oauthbearer.allowed.urls`, `-Djavax.net.ssl.trustStore` and
-  `-Djavax.net.ssl.trustStorePassword` (where the settings name no trust store).
+  `-Djavax.net.ssl.trustStorePassword` (where the settings name no trust store), and the `-javaagent` of the
+  [JMX exporter](kafka-dashboards.md).
 ";
 
 fn page() -> String {

@@ -34,6 +34,7 @@ mod error;
 mod group_rules;
 mod jaas;
 mod java_options;
+mod jmx;
 pub mod keys;
 mod listeners;
 mod peer_connections;

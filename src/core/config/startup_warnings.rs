@@ -3,12 +3,10 @@
 use std::collections::BTreeMap;
 
 use super::balancer;
-use super::broker::{BrokerConfig, OriginalValue, ValueLocation, definition};
+use super::broker::{OriginalValue, ValueLocation, definition};
 use super::def::{ConfigDef, Support};
 use super::keys::{self, Key};
-use super::providers::Environment;
 use super::releases::removal_warning;
-use super::settings::Settings;
 use super::suggestions;
 use super::tiered;
 use super::value::parse_value;
@@ -124,37 +122,6 @@ fn without_effect(def: &ConfigDef, key: &str, entry: &OriginalValue) -> String {
         "{}: {key}={shown} is accepted but has no effect yet",
         entry.location
     )
-}
-
-/// Warns if a Java agent for monitoring is configured, and explains how to get the metrics from Ottla. The suggested
-/// address has the agent's port if it is known.
-pub(super) fn of_java(config: &BrokerConfig, environment: Environment<'_>) -> Option<String> {
-    let is_served = [CONSOLE, METRICS].iter().any(|key| !config.get(*key).is_empty());
-    let agent = |name: &&str| {
-        let options = environment(name)?;
-        let agent = options
-            .split_whitespace()
-            .find_map(|word| word.strip_prefix("-javaagent:"));
-        agent.map(str::to_owned)
-    };
-    let found = ["KAFKA_OPTS", "KAFKA_JMX_OPTS"]
-        .iter()
-        .find_map(|name| Some((*name, agent(name)?)));
-    let (variable, agent) = found.filter(|_| !is_served)?;
-    // Format: `jmx_prometheus_javaagent.jar=[host:]port:file`
-    let at = agent.split_once('=').map(|(_, options)| options);
-    let at = at.and_then(|options| options.rsplit_once(':')).map(|(at, _)| at);
-    let is_port = |text: &str| text.parse::<u16>().is_ok();
-    let at = match at {
-        Some(port) if is_port(port) => format!(":{port}"),
-        Some(address) if address.rsplit_once(':').is_some_and(|(_, port)| is_port(port)) => {
-            address.to_owned()
-        }
-        _ => "host:port".to_owned(),
-    };
-    Some(format!(
-        "{variable}: -javaagent has no effect without a JVM; {METRICS}={at} serves metrics for Prometheus"
-    ))
 }
 
 fn differs(def: &ConfigDef, text: &str) -> bool {

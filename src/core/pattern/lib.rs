@@ -6,10 +6,12 @@
 
 mod java;
 mod re2;
+mod template;
 mod translate;
 
 pub use java::{JavaPattern, Limits, Match};
 pub use re2::{RE2_PROGRAM_BYTES_MAX, Re2Pattern};
+pub use template::{MissingGroup, Template};
 
 /// Reason why an expression cannot be compiled.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]

@@ -1,7 +1,8 @@
 //! Mapping rules with Java's regular expressions, for `ssl.principal.mapping.rules` and
 //! `sasl.kerberos.principal.to.local.rules`.
 
-use ottla_pattern::{JavaPattern, Limits, MatchError, PatternError};
+pub use ottla_pattern::MissingGroup;
+use ottla_pattern::{JavaPattern, Limits, MatchError, PatternError, Template};
 use thiserror::Error;
 
 /// An invalid rule.
@@ -33,22 +34,7 @@ impl RuleProblem {
 #[derive(Clone, Debug)]
 pub struct Replacement {
     pattern: JavaPattern,
-    parts: Vec<Part>,
-}
-
-#[derive(Clone, Debug)]
-enum Part {
-    Text(char),
-    Group(usize),
-}
-
-/// Treatment of a reference to a group that the pattern does not have.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum MissingGroup {
-    /// The reference is literal text if the pattern has any group, as in `ssl.principal.mapping.rules`.
-    Literal,
-    /// The replacement is invalid.
-    Invalid,
+    template: Template,
 }
 
 #[derive(Clone, Copy, Debug)]
@@ -84,8 +70,8 @@ pub fn compile_full_match(pattern: &str) -> Result<JavaPattern, RuleProblem> {
 impl Replacement {
     pub fn new(pattern: &str, replacement: &str, missing: MissingGroup) -> Result<Self, RuleProblem> {
         let pattern = JavaPattern::anywhere(pattern, Limits::NAMES)?;
-        let parts = parts(replacement, &pattern, missing)?;
-        Ok(Self { pattern, parts })
+        let template = Template::parse(replacement, &pattern, missing).map_err(RuleProblem::Syntax)?;
+        Ok(Self { pattern, template })
     }
 
     /// Behaves like Java's `replaceAll`, which also matches the empty string after a match, so `.*` is replaced twice.
@@ -95,55 +81,10 @@ impl Replacement {
         let mut copied = 0;
         for found in self.pattern.find_all(name, replacements_max)? {
             out.push_str(name.get(copied..found.range.start).unwrap_or_default());
-            for part in &self.parts {
-                match part {
-                    Part::Text(c) => out.push(*c),
-                    Part::Group(number) => {
-                        let range = found.groups.get(*number).cloned().flatten();
-                        out.extend(range.and_then(|range| name.get(range)));
-                    }
-                }
-            }
+            out.push_str(&self.template.expand(name, &found));
             copied = found.range.end;
         }
         out.push_str(name.get(copied..).unwrap_or_default());
         Ok(out)
     }
-}
-
-/// Parses a replacement. `${name}` and `$1` refer to a group; further digits belong to the group number as long as a group
-/// with that number exists.
-fn parts(replacement: &str, pattern: &JavaPattern, missing: MissingGroup) -> Result<Vec<Part>, RuleProblem> {
-    let groups = pattern.group_count();
-    let mut parts = Vec::new();
-    let mut chars = replacement.chars().peekable();
-    while let Some(c) = chars.next() {
-        let digit = |c: Option<&char>| c.and_then(|c| c.to_digit(10)).map(|digit| digit as usize);
-        parts.push(match c {
-            '\\' => Part::Text(chars.next().ok_or(RuleProblem::Syntax("a character after \\"))?),
-            '$' if chars.next_if_eq(&'{').is_some() => {
-                let name: String = std::iter::from_fn(|| chars.next_if(|c| *c != '}')).collect();
-                let group = chars.next().and_then(|_| pattern.group_number(&name));
-                Part::Group(group.ok_or(RuleProblem::Syntax("the name of a group in ${...}"))?)
-            }
-            '$' => match digit(chars.peek()) {
-                Some(first) if first <= groups => {
-                    chars.next();
-                    let mut group = first;
-                    while let Some(next) = digit(chars.peek()).map(|next| group * 10 + next) {
-                        if next > groups {
-                            break;
-                        }
-                        chars.next();
-                        group = next;
-                    }
-                    Part::Group(group)
-                }
-                Some(_) if groups > 0 && missing == MissingGroup::Literal => Part::Text('$'),
-                _ => return Err(RuleProblem::Syntax("the number of a group after $")),
-            },
-            c => Part::Text(c),
-        });
-    }
-    Ok(parts)
 }

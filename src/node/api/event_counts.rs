@@ -1,4 +1,4 @@
-//! Counts of authentications, invalid records and acknowledgements of share groups.
+//! Counts of authentications, invalid records, failed transaction verifications and acknowledgements of share groups.
 //!
 //! The keys come from fixed sets, so clients cannot make the maps grow.
 
@@ -15,6 +15,8 @@ pub struct EventCounts {
     /// By listener name.
     logins: Mutex<BTreeMap<String, LoginCounts>>,
     invalid_records: Mutex<BTreeMap<InvalidRecords, u64>>,
+    /// Partitions that the transaction coordinator has not confirmed as part of a transaction.
+    pub failed_verifications: AtomicU64,
     /// By the code of the acknowledgement type.
     acknowledgements: [AtomicU64; Acknowledgement::Renew as usize + 1],
 }

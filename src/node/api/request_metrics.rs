@@ -9,6 +9,7 @@ use std::sync::{Arc, OnceLock};
 use std::time::{Duration, Instant};
 
 use ottla_wire::service::ConnectionInfo;
+use parking_lot::Mutex;
 
 use super::ctx::Node;
 use super::event_counts::EventCounts;
@@ -194,17 +195,27 @@ impl RequestMetrics {
         }
     }
 
-    /// Returns the given quantiles for each timed API, in microseconds or bytes.
-    pub fn quantiles(&self, quantity: Quantity, shares: &[f64]) -> Vec<(&'static str, Vec<f64>)> {
-        let name = |at: usize| match ROWS.get(at) {
-            Some(row) => row.name,
-            None => FETCH_NAMES[at - ROWS.len()],
+    /// Returns the distribution of each timed API, in microseconds or bytes. `shares` selects the quantiles.
+    pub fn distributions(&self, quantity: Quantity, shares: &[f64]) -> Vec<(&'static str, Distribution)> {
+        let distribution = |at: usize| {
+            let histogram = &self.histograms[at].get()?[quantity as usize];
+            let weight = if ROWS.get(at).is_none_or(|row| row.class.is_data()) {
+                TIMED_EACH
+            } else {
+                1
+            };
+            Some(histogram.distribution(shares, weight as f64))
         };
-        let timed = self.histograms.iter().enumerate();
-        timed
-            .filter_map(|(at, all)| Some((name(at), all.get()?[quantity as usize].quantiles(shares))))
+        request_names()
+            .enumerate()
+            .filter_map(|(at, name)| Some((name, distribution(at)?)))
             .collect()
     }
+}
+
+/// Returns the names under which requests are counted.
+pub fn request_names() -> impl Iterator<Item = &'static str> {
+    ROWS.iter().map(|row| row.name).chain(FETCH_NAMES)
 }
 
 pub(super) fn is_for_replica(row: &Row, connection: &ConnectionInfo) -> bool {
@@ -247,11 +258,26 @@ pub(super) fn record_when_ready(
     })
 }
 
+/// Statistics of the timed requests, with an error of up to 7 %. The quantiles cover the last minutes, and the other values the time
+/// since the start of the node.
+#[derive(Debug, Default)]
+pub struct Distribution {
+    pub quantiles: Vec<f64>,
+    pub min: f64,
+    pub max: f64,
+    pub mean: f64,
+    pub standard_deviation: f64,
+    /// Estimate for all requests, including those that were not timed.
+    pub sum: f64,
+}
+
 /// Histogram with eight buckets per power of two. In every minute with requests,
 /// the previous counts are halved, so that the quantiles reflect the last minutes.
 struct Histogram {
     buckets: [AtomicU32; BUCKETS],
     minute: AtomicU64,
+    /// Counts that the halving has removed from the buckets.
+    expired: Mutex<[u64; BUCKETS]>,
 }
 
 const EIGHTHS: usize = 8;
@@ -263,6 +289,7 @@ impl Default for Histogram {
         Self {
             buckets: std::array::from_fn(|_| AtomicU32::new(0)),
             minute: AtomicU64::new(0),
+            expired: Mutex::new([0; BUCKETS]),
         }
     }
 }
@@ -271,13 +298,40 @@ impl Histogram {
     fn record(&self, value: u64, since_start: Duration) {
         let minute = since_start.as_secs() / 60;
         if self.minute.fetch_max(minute, Ordering::Relaxed) < minute {
-            for bucket in &self.buckets {
-                let count = bucket.load(Ordering::Relaxed);
-                bucket.fetch_sub(count - count / 2, Ordering::Relaxed);
+            for (bucket, expired) in self.buckets.iter().zip(&mut *self.expired.lock()) {
+                let half = bucket.load(Ordering::Relaxed).div_ceil(2);
+                bucket.fetch_sub(half, Ordering::Relaxed);
+                *expired += u64::from(half);
             }
         }
         if let Some(bucket) = self.buckets.get(bucket_of(value)) {
             bucket.fetch_add(1, Ordering::Relaxed);
+        }
+    }
+
+    /// Each recorded value stands for `weight` requests.
+    fn distribution(&self, shares: &[f64], weight: f64) -> Distribution {
+        let (mut min, mut max, mut count, mut sum, mut squares) = (f64::NAN, f64::NAN, 0.0, 0.0, 0.0);
+        for (at, (bucket, expired)) in self.buckets.iter().zip(&*self.expired.lock()).enumerate() {
+            let (value, times) = (
+                middle(at),
+                f64::from(bucket.load(Ordering::Relaxed)) + *expired as f64,
+            );
+            if times > 0.0 {
+                (min, max) = (min.min(value), value);
+                count += times;
+                sum += times * value;
+                squares += times * value * value;
+            }
+        }
+        let mean = sum / count;
+        Distribution {
+            quantiles: self.quantiles(shares),
+            min,
+            max,
+            mean,
+            standard_deviation: (squares / count - mean * mean).max(0.0).sqrt(),
+            sum: sum * weight,
         }
     }
 
@@ -391,13 +445,13 @@ mod tests {
         let meters = RequestMetrics::default();
         meters.timed(0, Duration::from_millis(2), Duration::from_millis(30), 500);
         let near = |quantity, value: f64| {
-            let quantiles = meters.quantiles(quantity, &[0.5]);
+            let quantiles = meters.distributions(quantity, &[0.5]);
             let [(name, times)] = &quantiles[..] else {
                 panic!("{quantiles:?}")
             };
             assert_eq!(*name, "Produce");
             assert!(
-                (times[0] - value).abs() <= value / 15.0,
+                (times.quantiles[0] - value).abs() <= value / 15.0,
                 "{quantity:?}: {times:?}"
             );
         };
@@ -423,5 +477,11 @@ mod tests {
             panic!("two")
         };
         assert!(near(half, 2.0) && near(nearly_all, 2.0), "{half} {nearly_all}");
+        let all = times.distribution(&[], 2.0);
+        assert!(
+            near(all.sum, 20_032.0) && near(all.mean, 92.7) && near(all.standard_deviation, 25.7),
+            "{all:?}"
+        );
+        assert!(near(all.min, 2.0) && near(all.max, 100.0), "{all:?}");
     }
 }

@@ -138,6 +138,15 @@ struct Open {
     new_by_listener: HashMap<String, WindowedRate>,
     new_by_ip: Meters<WindowedRate>,
     failed_handshakes: HashMap<String, u64>,
+    accepted: HashMap<String, u64>,
+}
+
+/// Connections of a listener since the start of the node.
+#[derive(Clone, Copy, Debug)]
+pub struct ListenerStats {
+    pub open: u64,
+    pub accepted: u64,
+    pub failed_tls_handshakes: u64,
 }
 
 /// Connection counts of a node. Broker and controller listeners are counted separately, as in Kafka.
@@ -190,10 +199,13 @@ impl ConnectionCounts {
         self.all().iter().map(|count| count.open()).sum()
     }
 
-    /// Number of open connections per listener, including listeners whose connections have all closed.
-    pub fn open_by_listener(&self) -> Vec<(String, usize)> {
-        let of_all = |count: &ConnectionCount| count.open.lock().by_listener.clone();
-        self.all().into_iter().flat_map(of_all).collect()
+    pub fn stats(&self, listener: &Listener) -> ListenerStats {
+        let (open, name) = (self.of(listener).open.lock(), &listener.name);
+        ListenerStats {
+            open: open.by_listener.get(name).map_or(0, |count| *count as u64),
+            accepted: open.accepted.get(name).copied().unwrap_or(0),
+            failed_tls_handshakes: open.failed_handshakes.get(name).copied().unwrap_or(0),
+        }
     }
 }
 
@@ -207,16 +219,6 @@ pub struct ConnectionPermit {
 }
 
 impl ConnectionCount {
-    /// Returns the number of failed TLS handshakes of a listener.
-    pub fn failed_handshakes(&self, listener: &str) -> u64 {
-        self.open
-            .lock()
-            .failed_handshakes
-            .get(listener)
-            .copied()
-            .unwrap_or(0)
-    }
-
     pub(super) fn record_failed_handshake(&self, listener: &str) {
         *self
             .open
@@ -354,6 +356,7 @@ impl ConnectionCount {
             return Some(Err(AdmissionError::TooMany(why)));
         }
         open.total += 1;
+        *open.accepted.entry(listener.to_owned()).or_default() += 1;
         open.by_ip.insert(ip, of_ip + 1);
         open.by_listener.insert(listener.to_owned(), of_listener + 1);
         Some(Ok(open.connections.add(admission.protects(listener))))

@@ -25,7 +25,7 @@ mod tls;
 mod transport;
 mod unsent;
 
-pub use admission::{Admission, ConnectionCounts, IpRates, ListenerAdmission};
+pub use admission::{Admission, ConnectionCounts, IpRates, ListenerAdmission, ListenerStats};
 pub use limits::NetLimits;
 pub use server::{ListenError, Server};
 

@@ -10,7 +10,8 @@ use std::time::{Duration, Instant};
 use kafka_protocol::messages::DeleteTopicsRequest;
 use kafka_protocol::messages::delete_topics_request::DeleteTopicState;
 use ottla_broker::Environment;
-use ottla_monitoring::metrics::families::{ALL, Kind};
+use ottla_config::{BrokerConfig, Source};
+use ottla_monitoring::metrics::Catalog;
 use ottla_storage::disk::{DiskOp, Faults};
 
 use super::{HERE, commit, get, metrics, produce};
@@ -152,7 +153,7 @@ fn damaged_replicas_are_counted() {
 }
 
 #[test]
-fn docs_list_all_metrics() {
+fn a_node_serves_the_documented_metrics() {
     let node = Node::start_with(&[
         HERE,
         ("offsets.topic.num.partitions", "1"),
@@ -161,53 +162,23 @@ fn docs_list_all_metrics() {
     let mut client = node.client();
     create_topic(&mut client, "t");
     commit(&mut client, "t", 0);
-    let page = get(&node, "/metrics").body;
-    let kinds: BTreeMap<&str, &str> = page
-        .lines()
-        .filter_map(|line| line.strip_prefix("# TYPE ")?.split_once(' '))
+    let samples = metrics(&node);
+    let served: BTreeSet<&str> = samples
+        .keys()
+        .filter_map(|series| series.split('{').next())
         .collect();
-    let documented: BTreeSet<&str> = ALL.iter().map(|family| family.name).collect();
-    assert_eq!(kinds.keys().copied().collect::<BTreeSet<_>>(), documented);
-    let served: BTreeSet<String> = metrics(&node).into_keys().collect();
-    for family in ALL {
-        let kind = format!("{:?}", family.kind).to_lowercase();
-        assert_eq!(kinds[family.name], kind, "{}", family.name);
-        let is_of_event = [
-            "_errors_",
-            "_throttle",
-            "_certificate_",
-            "ottla_client_",
-            "_balancer_blocked_",
-            "topicmetrics_remote",
-            "topicmetrics_buildremote",
-            "ottla_tiered_",
-        ]
-        .map(|part| family.name.contains(part));
-        if matches!(family.labels, ["group"] | ["user", "client_id"]) || is_of_event.contains(&true) {
-            // These have samples only after an event or with TLS: see `groups::dead_letters`, `monitoring`, `quotas` and `tls`.
-            // `compat/tiered` checks those of tiered topics.
-            continue;
-        }
-        let of_family = |name: &&String| {
-            let rest = name.strip_prefix(family.name);
-            rest.is_some_and(|rest| rest.is_empty() || rest.starts_with('{'))
-        };
-        let longest = served
-            .iter()
-            .filter(of_family)
-            .max_by_key(|name| name.matches("=\"").count());
-        let longest = longest.unwrap_or_else(|| panic!("{} has no sample", family.name));
-        for label in family.labels {
-            assert!(longest.contains(&format!("{label}=\"")), "{label}: {longest}");
-        }
-        if family.kind == Kind::Summary {
-            assert!(
-                served
-                    .iter()
-                    .any(|name| name.starts_with(&format!("{}_count", family.name)))
-            );
-        }
-    }
+    let source = Source {
+        file: None,
+        overrides: &[],
+        environment: &|_| None,
+    };
+    let catalog = Catalog::of(&BrokerConfig::load(&source).unwrap()).unwrap();
+    // These need an event, TLS or another broker: see `groups::dead_letters`, `monitoring`, `compat/monitoring` and `compat/tiered`.
+    let optional = "_errors_ _throttle _certificate_ ottla_client_ _balancer_blocked_ topicmetrics_remote topicmetrics_buildremote ottla_tiered_ \
+        _deadletterqueue produce_byte_rate fetch_byte_rate request_request_time _consumerlag";
+    let is_expected =
+        |name: &&str| served.contains(name) || !optional.split(' ').any(|part| name.contains(part));
+    assert_eq!(served, catalog.names().filter(is_expected).collect());
 }
 
 #[test]

@@ -112,6 +112,12 @@ config_defs! { OTTLA for Broker:
         "Regular expressions for the names of the `kafka_*` metrics that are served, with or without the suffix `_total` or `_info`. If it is empty, all are served.";
     OTTLA_METRICS_NAMES "ottla.metrics.names" String = "jmx_exporter", OneOf(&["jmx_exporter", "confluent", "strimzi_reporter"]), Low ReadOnly Used,
         "Exporter whose names the metrics have, unless a scrape selects one with the parameter `names`.";
+    OTTLA_METRICS_EXPORTER_FILE "ottla.metrics.exporter.file" String = "", Any, Medium ReadOnly Used,
+        "Configuration file of Prometheus' JMX exporter, whose rules then replace `ottla.metrics.names`. Changes of the file apply to \
+         the next scrape. The default is the file of the exporter's `-javaagent` option.";
+    OTTLA_METRICS_EXPORTER_VERSION "ottla.metrics.exporter.version" String = "1", OneOf(&["0", "1"]), Low ReadOnly Used,
+        "Major version of the JMX exporter. Version 1 adds `_total` to the names of counters, and removes it from other names. With \
+         a `-javaagent` option, the default is the version of its jar.";
     OTTLA_PROBE_LISTENERS "ottla.probe.listeners" List = "", HostPorts, Medium ReadOnly Used,
         "Addresses that serve the HTTP probes `/live`, `/started` and `/ready` from the start of the process, as `host:port`. A broker is ready \
          once it has been in the ISR of each of its partitions, and a controller once it has caught up with the leader.";

@@ -109,9 +109,14 @@ fn throughput(node: &Node, traffic: &Traffic) -> Sample {
         latencies.push((Metric::NodeFetchP99Ms, "FetchConsumer", Quantity::LocalTime, 0.99));
     }
     for (metric, api, quantity, share) in latencies {
-        let mut quantiles = node.meters.quantiles(quantity, &[share]).into_iter();
-        if let Some((_, times_us)) = quantiles.find(|(name, _)| *name == api) {
-            values.extend(times_us.first().map(|time_us| (metric, time_us / 1000.0)));
+        let mut apis = node.meters.distributions(quantity, &[share]).into_iter();
+        if let Some((_, times_us)) = apis.find(|(name, _)| *name == api) {
+            values.extend(
+                times_us
+                    .quantiles
+                    .first()
+                    .map(|time_us| (metric, time_us / 1000.0)),
+            );
         }
     }
     Sample {

@@ -31,7 +31,7 @@ use tokio::time::{Instant, timeout_at};
 use super::fetch_read::{FetchRead, Location, PartitionResult, ReadPlan, Reader};
 use super::fetch_response::encode;
 use super::fetch_session::{self, FetchContext, NO_SESSION, SessionResponse};
-use super::fetch_session_cache::FetchSessionCache;
+use super::fetch_session_cache::{FetchSessionCache, SessionStats};
 use super::fetch_session_idle::FollowerResponse;
 use super::partition_lookup;
 use crate::authorizer::{Operation, Resource};
@@ -78,6 +78,10 @@ impl FetchState {
             is_rack_aware,
             idle_max_ms: config.get(keys::REPLICA_LAG_TIME_MAX_MS) / 10,
         }
+    }
+
+    pub fn session_stats(&self) -> SessionStats {
+        self.sessions.stats()
     }
 
     pub fn bytes_max(&self) -> usize {

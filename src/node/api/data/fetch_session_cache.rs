@@ -36,6 +36,15 @@ pub struct FetchSessionCache {
 struct Shard {
     slots: usize,
     sessions: HashMap<i32, Entry>,
+    evictions: u64,
+}
+
+/// Contents of the cache, and its evictions since the start of the node.
+#[derive(Default)]
+pub struct SessionStats {
+    pub sessions: usize,
+    pub partitions: usize,
+    pub evictions: u64,
 }
 
 struct Entry {
@@ -54,7 +63,7 @@ impl FetchSessionCache {
             let slots = slots / SHARDS + usize::from(index < slots % SHARDS);
             Mutex::new(Shard {
                 slots,
-                sessions: HashMap::new(),
+                ..Shard::default()
             })
         };
         Self {
@@ -66,6 +75,20 @@ impl FetchSessionCache {
 
     pub fn get(&self, id: i32) -> Option<Arc<Mutex<FetchSession>>> {
         Some(self.shard(id)?.lock().sessions.get(&id)?.session.clone())
+    }
+
+    pub fn stats(&self) -> SessionStats {
+        let mut stats = SessionStats::default();
+        for shard in self.shards.iter().map(Mutex::lock) {
+            stats.sessions += shard.sessions.len();
+            stats.partitions += shard
+                .sessions
+                .values()
+                .map(|entry| entry.partition_count)
+                .sum::<usize>();
+            stats.evictions += shard.evictions;
+        }
+        stats
     }
 
     pub fn remove(&self, id: i32) {
@@ -157,6 +180,7 @@ impl Shard {
             if victim.and_then(|id| self.sessions.remove(&id)).is_none() {
                 return false;
             }
+            self.evictions += 1;
         }
         true
     }
@@ -186,12 +210,5 @@ impl Shard {
             .min()
             .filter(|least| (is_privileged, partition_count, 0) >= *least)
             .map(|(_, _, id)| id)
-    }
-}
-
-#[cfg(test)]
-impl FetchSessionCache {
-    pub fn len(&self) -> usize {
-        self.shards.iter().map(|shard| shard.lock().sessions.len()).sum()
     }
 }

@@ -112,7 +112,7 @@ fn partitions_are_added_changed_and_removed() {
     let mut leave = request(id, 2, &[]);
     leave.forgotten = vec![key(0), key(2)];
     assert!(open(&cache, leave, 0).unwrap().partitions.is_empty());
-    assert_eq!(cache.len(), 0);
+    assert_eq!(cache.stats().sessions, 0);
 }
 
 #[test]
@@ -183,7 +183,7 @@ fn a_full_fetch_closes_the_session_it_names() {
     assert_eq!(fetched(&closed), [(0, 6)]);
     let (response, _) = respond(&closed, &cache, &[result(5, false)], 0);
     assert_eq!(response.session_id, NO_SESSION);
-    assert_eq!(cache.len(), 0);
+    assert_eq!(cache.stats().sessions, 0);
 }
 
 #[test]
@@ -231,7 +231,7 @@ fn a_full_cache_prefers_the_old_the_large_and_the_followers() {
         NO_SESSION,
         "who is not used at all goes first"
     );
-    assert_eq!(cache.len(), 1);
+    assert_eq!(cache.stats().sessions, 1);
 }
 
 #[test]
@@ -252,7 +252,7 @@ fn a_session_keeps_nothing_of_its_requests() {
     let added = open(&cache, named(id, 1, 1), 0).unwrap();
     assert_eq!(fetched(&added).len(), 2);
     drop((opened, added));
-    assert!(cache.len() == 1 && frame.is_unique());
+    assert!(cache.stats().sessions == 1 && frame.is_unique());
 }
 
 #[test]
@@ -270,7 +270,7 @@ fn the_partitions_of_all_sessions_are_limited() {
     // If a session grows beyond the partition limit, it is removed, and its client must create a new one.
     let more: Vec<_> = (MANY..2 * MANY).map(|partition| (partition, 0)).collect();
     open(&cache, request(ids[0], 1, &more), 0).unwrap();
-    assert_eq!(cache.len(), ids.len() - 1);
+    assert_eq!(cache.stats().sessions, ids.len() - 1);
     // The removed session has freed a slot for a new one.
     assert_ne!(opened(&cache), NO_SESSION);
 }

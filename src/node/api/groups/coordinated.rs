@@ -31,8 +31,8 @@ pub struct Coordinated {
     /// Number of groups that are not in `groups` because of the limit. The counts below include them.
     pub left_out: usize,
     pub offset_count: usize,
-    /// Number of classic groups by state.
-    pub classic_groups: HashMap<&'static str, usize>,
+    /// Number of groups by type and state.
+    pub states: HashMap<(&'static str, &'static str), usize>,
     /// Number of partitions of `__consumer_offsets` by state.
     pub partitions: HashMap<&'static str, usize>,
 }
@@ -58,9 +58,7 @@ pub async fn coordinated(node: &Node) -> Coordinated {
             all.offset_count += count;
         }
         for group in groups {
-            if group.group_type.eq_ignore_ascii_case("classic") {
-                *all.classic_groups.entry(group.state).or_default() += 1;
-            }
+            *all.states.entry((group.group_type, group.state)).or_default() += 1;
             if offsets >= OFFSETS_MAX {
                 all.left_out += 1;
                 continue;

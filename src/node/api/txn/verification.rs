@@ -12,6 +12,7 @@
 //! the error. For these clients, it also retries during a failover of the coordinator.
 
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use ottla_base::ErrorCode;
@@ -192,6 +193,11 @@ impl Verification {
         for result in results.iter_mut().filter(|result| matches!(result, Ok(Some(_)))) {
             let error = responses.next().unwrap_or(ErrorCode::UnknownServerError);
             if error != ErrorCode::None {
+                self.node
+                    .meters
+                    .events
+                    .failed_verifications
+                    .fetch_add(1, Ordering::Relaxed);
                 *result = Err(self.producer_error(error));
             }
         }

@@ -33,8 +33,9 @@ mod golden_tests;
 #[cfg(test)]
 mod tests;
 
-use std::sync::Arc;
+use std::ops::Range;
 use std::sync::atomic::{AtomicU8, Ordering};
+use std::sync::{Arc, OnceLock};
 use std::time::{Duration, Instant};
 
 use futures::FutureExt;
@@ -109,6 +110,8 @@ type MarkerResultSender = oneshot::Sender<Result<(), ErrorCode>>;
 struct Phase {
     now: AtomicU8,
     closed: Notify,
+    /// Start and end of the load. An empty log is not loaded.
+    load: OnceLock<Range<Instant>>,
 }
 
 const LOADING: u8 = 0;
@@ -175,7 +178,7 @@ impl<M: Machine> ShardHandle<M> {
             return handle;
         }
         let task = async move {
-            let name = options.name.clone();
+            let (name, started) = (options.name.clone(), Instant::now());
             // Only this task appends to the log, so the log does not grow while it is loaded.
             let end = log.end_offset();
             let new_machine = Arc::new(new_machine);
@@ -189,6 +192,7 @@ impl<M: Machine> ShardHandle<M> {
             }
             match loaded {
                 Ok(machine) if phase.activate() => {
+                    phase.load.get_or_init(|| started..Instant::now());
                     Task::new(machine, log, options, commands, phase).run().await
                 }
                 Ok(_) => drain(&mut commands).await,

@@ -3,6 +3,7 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicI32, Ordering};
+use std::time::Duration;
 
 use ottla_base::{ErrorCode, Uuid};
 use ottla_coordinator::Machine;
@@ -75,6 +76,16 @@ impl<M: Machine> Shards<M> {
     /// Returns the partitions that this node coordinates, including partitions that are still loading.
     pub fn led(&self) -> Vec<i32> {
         self.shards.read().keys().copied().collect()
+    }
+
+    /// Returns the durations of the loads that have ended within `window`.
+    pub fn load_times(&self, window: Duration) -> Vec<Duration> {
+        let shards = self.shards.read();
+        let loads = shards.values().filter_map(|shard| shard.handle.phase.load.get());
+        loads
+            .filter(|load| load.end.elapsed() < window)
+            .map(|load| load.end - load.start)
+            .collect()
     }
 
     pub fn for_each(&self, act: impl Fn(&ShardHandle<M>)) {

@@ -121,6 +121,11 @@ impl GroupCoordinator {
         self.shards.led()
     }
 
+    /// Returns the durations of the partition loads that have ended within `window`.
+    pub fn load_times(&self, window: Duration) -> Vec<Duration> {
+        self.shards.load_times(window)
+    }
+
     /// Loads the partitions that this node now leads, unloads the others, deletes the offsets of
     /// deleted topics, and sends topic and setting changes to the groups. Runs after the replica manager has applied
     /// the same change.

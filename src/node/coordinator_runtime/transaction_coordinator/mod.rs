@@ -198,6 +198,11 @@ impl TransactionCoordinator {
         self.shards.led()
     }
 
+    /// Returns the durations of the partition loads that have ended within `window`.
+    pub fn load_times(&self, window: Duration) -> Vec<Duration> {
+        self.shards.load_times(window)
+    }
+
     /// Applies metadata changes: changed leaders and the finalized transaction version. Runs after the replica
     /// manager has applied the same change.
     pub fn apply(self: &Arc<Self>, image: &Arc<Image>, delta: &Delta, replicas: &ReplicaManager) {

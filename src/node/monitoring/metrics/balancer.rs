@@ -5,7 +5,7 @@ use ottla_api::Node;
 use super::Page;
 use super::families::*;
 
-pub(super) fn write(page: &mut Page, node: &Node) {
+pub(super) fn write(page: &mut Page<'_>, node: &Node) {
     let state = node.activity.balancer();
     page.one(&BALANCER_ACTIVE, u8::from(state.is_some()));
     let state = state.unwrap_or_default();
@@ -16,7 +16,7 @@ pub(super) fn write(page: &mut Page, node: &Node) {
     page.one(&BALANCER_REMAINING, state.remaining_bytes);
     let mut blocked = page.family(&BALANCER_BLOCKED);
     for (reason, partitions) in &state.blocked_partitions {
-        blocked.with(&[reason], partitions);
+        blocked.with(&[reason], *partitions);
     }
     page.one(&BALANCER_DEVIATION, state.deviation_percent);
     page.one(&BALANCER_PLANNING_TIME, state.planning_time.as_secs_f64());

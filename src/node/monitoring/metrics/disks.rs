@@ -58,7 +58,7 @@ fn space(dir: PathBuf) -> Option<Space> {
     })
 }
 
-pub(super) fn write(page: &mut Page, spaces: &[Space]) {
+pub(super) fn write(page: &mut Page<'_>, spaces: &[Space]) {
     let mut samples = page.family(&DISK_TOTAL);
     for space in spaces {
         samples.with(&[&space.dir], space.total_bytes);

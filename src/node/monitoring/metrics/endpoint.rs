@@ -7,7 +7,7 @@ use axum::http::StatusCode;
 use axum::response::{IntoResponse, Response};
 use axum::routing::get;
 use axum::{Extension, Router};
-use ottla_config::ConsoleSettings;
+use ottla_config::{ConsoleSettings, Settings as _, keys};
 use ottla_http::{Client, Owner, Site, listen};
 use tokio::task::JoinSet;
 
@@ -24,16 +24,31 @@ impl Endpoint {
     /// Serves `ottla.metrics.listeners` under any host name, because service discovery chooses the name. An address that is not
     /// available is logged and does not prevent the start.
     pub async fn open(settings: &ConsoleSettings, sources: Sources) -> Self {
-        let scraper = Arc::new(Scraper::new(sources, settings.metrics_allowlist.clone()));
-        let scrape =
-            move |Extension(client): Extension<Client>, Query(options)| scrape(scraper, client, options);
-        let (router, mut tasks) = (Router::new().route("/metrics", get(scrape)), JoinSet::new());
-        let not_found = (
-            StatusCode::NOT_FOUND,
-            "Not found. This port serves only /metrics.\n",
+        let rule_file = sources.node.config.get(keys::OTTLA_METRICS_EXPORTER_FILE);
+        let (scraper, mut tasks) = (
+            Arc::new(Scraper::new(sources, settings.metrics_allowlist.clone())),
+            JoinSet::new(),
         );
+        let shared = scraper.clone();
+        let scrape =
+            get(move |Extension(client): Extension<Client>, Query(options)| scrape(shared, client, options));
+        let router = Router::new().route("/metrics", scrape.clone());
+        let own_router = if rule_file.is_empty() {
+            router.clone().fallback((
+                StatusCode::NOT_FOUND,
+                "Not found. This port serves only /metrics.\n",
+            ))
+        } else {
+            tracing::info!(
+                file = rule_file,
+                "serving metrics with the rules of the JMX exporter"
+            );
+            tasks.spawn_blocking(move || scraper.load_rules());
+            // The path is arbitrary in version 0 of the exporter, and configurable in version 1.
+            Router::new().route("/-/healthy", get("OK\n")).fallback(scrape)
+        };
         let site = Site {
-            router: router.clone().fallback(not_found),
+            router: own_router,
             trusted_proxies: settings.trusted_proxies.as_slice().into(),
             tls: None,
         };

@@ -10,7 +10,7 @@ use super::Page;
 use super::families::*;
 use super::sources::Sources;
 
-pub(super) fn write(page: &mut Page, sources: &Sources) {
+pub(super) fn write(page: &mut Page<'_>, sources: &Sources) {
     let (node, failures) = (&sources.node, &sources.node.meters.failures);
     let mut samples = page.family(&REQUEST_ERRORS);
     for (request, error, count) in failures.errors() {
@@ -37,12 +37,12 @@ pub(super) fn write(page: &mut Page, sources: &Sources) {
     certificates(page, node);
 }
 
-fn authentications(page: &mut Page, sources: &Sources) {
+fn authentications(page: &mut Page<'_>, sources: &Sources) {
     let node = &sources.node;
     let mut listeners = Vec::new();
     for listener in &node.config.listeners.all {
         let mut counts = node.meters.events.logins(&listener.name);
-        counts.failed += (sources.failed_handshakes)(listener);
+        counts.failed += sources.connections.stats(listener).failed_tls_handshakes;
         listeners.push((listener.name.as_str(), counts));
     }
     type Value = fn(&LoginCounts) -> u64;
@@ -63,7 +63,7 @@ fn authentications(page: &mut Page, sources: &Sources) {
     page.one(&ALL_EXPIRED_CONNECTIONS, expired);
 }
 
-fn quotas(page: &mut Page, node: &Node) {
+fn quotas(page: &mut Page<'_>, node: &Node) {
     page.one(&EXEMPT_REQUEST_TIME, node.quotas.exempt_time(node.clock.now_ms()));
     for (measured, rate, throttle_time) in [
         (
@@ -90,7 +90,7 @@ fn quotas(page: &mut Page, node: &Node) {
     }
 }
 
-fn certificates(page: &mut Page, node: &Node) {
+fn certificates(page: &mut Page<'_>, node: &Node) {
     let mut samples = page.family(&CERTIFICATE_EXPIRY);
     for listener in &node.config.listeners.all {
         let Some(identity) = node

@@ -1,19 +1,32 @@
 //! All metric families, with their help texts. `docs/operating/metrics.md` is generated from this table.
 //!
-//! The names equal those which the JMX exporter's rules for Kafka (`kafka-2_0_0.yml`) and Strimzi's rules produce from Kafka's MBeans.
-//! Metrics of groups and topic offsets have the names of kafka-exporter.
+//! A metric of Apache Kafka has the name of its MBean, from which the rules of the JMX exporter derive the name for Prometheus. Metrics
+//! of groups and topic offsets have the names of kafka-exporter.
 
+/// Type of a metric. It determines the attributes of an MBean.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Kind {
+    /// A counter without an MBean.
     Counter,
     Gauge,
-    Summary,
+    /// A gauge whose value is a string.
+    Text,
+    /// Yammer's meter: `Count`, and four rates per second.
+    Meter,
+    /// A meter of nanoseconds, whose rates are shares from 0 to 1.
+    TimeMeter,
+    /// Yammer's histogram: `Count`, percentiles, `Mean` and others.
+    Histogram,
+    /// Two attributes with the suffixes `-total` and `-rate`.
+    Total,
 }
 
 #[derive(Debug)]
 pub struct Family {
+    /// `DOMAIN:type=TYPE,name=NAME` or `DOMAIN:type=TYPE/ATTRIBUTE` for an MBean, and otherwise the name for Prometheus.
     pub name: &'static str,
     pub kind: Kind,
+    /// The further keys of the MBean, in Kafka's order. A last one of the form `key=value` is constant.
     pub labels: &'static [&'static str],
     pub help: &'static str,
 }
@@ -33,158 +46,186 @@ macro_rules! families {
 }
 
 families! {
-    MESSAGES_IN Counter "kafka_server_brokertopicmetrics_messagesin_total" ["topic"]
+    MESSAGES_IN Meter "kafka.server:type=BrokerTopicMetrics,name=MessagesInPerSec" ["topic"]
         "Records appended by leaders on this node, derived from offsets; without a topic label, the sum of all topics.";
-    BYTES_IN Counter "kafka_server_brokertopicmetrics_bytesin_total" ["topic"]
+    BYTES_IN Meter "kafka.server:type=BrokerTopicMetrics,name=BytesInPerSec" ["topic"]
         "Bytes of batches appended by leaders on this node.";
-    BYTES_OUT Counter "kafka_server_brokertopicmetrics_bytesout_total" ["topic"]
+    BYTES_OUT Meter "kafka.server:type=BrokerTopicMetrics,name=BytesOutPerSec" ["topic"]
         "Bytes of batches sent to consumers.";
-    PRODUCE_REQUESTS Counter "kafka_server_brokertopicmetrics_totalproducerequests_total" ["topic"]
+    PRODUCE_REQUESTS Meter "kafka.server:type=BrokerTopicMetrics,name=TotalProduceRequestsPerSec" ["topic"]
         "Produced batches. Each partition of a request counts.";
-    PRODUCE_FAILURES Counter "kafka_server_brokertopicmetrics_failedproducerequests_total" ["topic"]
+    PRODUCE_FAILURES Meter "kafka.server:type=BrokerTopicMetrics,name=FailedProduceRequestsPerSec" ["topic"]
         "Produced batches that failed for a reason other than size, corruption or a leader change.";
-    FETCH_REQUESTS Counter "kafka_server_brokertopicmetrics_totalfetchrequests_total" ["topic"]
+    FETCH_REQUESTS Meter "kafka.server:type=BrokerTopicMetrics,name=TotalFetchRequestsPerSec" ["topic"]
         "Fetched partitions. Each partition of a response counts.";
-    FETCH_FAILURES Counter "kafka_server_brokertopicmetrics_failedfetchrequests_total" ["topic"]
+    FETCH_FAILURES Meter "kafka.server:type=BrokerTopicMetrics,name=FailedFetchRequestsPerSec" ["topic"]
         "Fetched partitions that failed with an unexpected error.";
-    REPLICATION_BYTES_IN Counter "kafka_server_brokertopicmetrics_replicationbytesin_total" []
+    REPLICATION_BYTES_IN Meter "kafka.server:type=BrokerTopicMetrics,name=ReplicationBytesInPerSec" []
         "Bytes fetched from leaders on other brokers.";
-    REPLICATION_BYTES_OUT Counter "kafka_server_brokertopicmetrics_replicationbytesout_total" []
+    REPLICATION_BYTES_OUT Meter "kafka.server:type=BrokerTopicMetrics,name=ReplicationBytesOutPerSec" []
         "Bytes sent to followers on other brokers.";
 
-    LEADER_COUNT Gauge "kafka_server_replicamanager_leadercount" []
+    LEADER_COUNT Gauge "kafka.server:type=ReplicaManager,name=LeaderCount" []
         "Partitions led by this node.";
-    PARTITION_COUNT Gauge "kafka_server_replicamanager_partitioncount" []
+    PARTITION_COUNT Gauge "kafka.server:type=ReplicaManager,name=PartitionCount" []
         "Partitions with an online replica on this node.";
-    OFFLINE_REPLICAS Gauge "kafka_server_replicamanager_offlinereplicacount" []
+    OFFLINE_REPLICAS Gauge "kafka.server:type=ReplicaManager,name=OfflineReplicaCount" []
         "Replicas of this node in failed log directories.";
-    UNDER_REPLICATED Gauge "kafka_server_replicamanager_underreplicatedpartitions" []
+    UNDER_REPLICATED Gauge "kafka.server:type=ReplicaManager,name=UnderReplicatedPartitions" []
         "Partitions led by this node with replicas outside the ISR, except those that a reassignment adds.";
-    UNDER_MIN_ISR Gauge "kafka_server_replicamanager_underminisrpartitioncount" []
+    UNDER_MIN_ISR Gauge "kafka.server:type=ReplicaManager,name=UnderMinIsrPartitionCount" []
         "Partitions led by this node with fewer in-sync replicas than min.insync.replicas.";
-    AT_MIN_ISR Gauge "kafka_server_replicamanager_atminisrpartitioncount" []
+    AT_MIN_ISR Gauge "kafka.server:type=ReplicaManager,name=AtMinIsrPartitionCount" []
         "Partitions led by this node with exactly min.insync.replicas in-sync replicas.";
-    REASSIGNING Gauge "kafka_server_replicamanager_reassigningpartitions" []
+    REASSIGNING Gauge "kafka.server:type=ReplicaManager,name=ReassigningPartitions" []
         "Partitions led by this node that are being reassigned.";
-    PRODUCER_IDS Gauge "kafka_server_replicamanager_produceridcount" []
+    PRODUCER_IDS Gauge "kafka.server:type=ReplicaManager,name=ProducerIdCount" []
         "Producer ids in the state of the replicas of this node. Each replica counts.";
-    LATE_TRANSACTIONS Gauge "kafka_server_replicamanager_partitionswithlatetransactionscount" []
+    LATE_TRANSACTIONS Gauge "kafka.server:type=ReplicaManager,name=PartitionsWithLateTransactionsCount" []
         "Partitions led by this node whose oldest open transaction has been idle for 5 minutes more than transaction.max.timeout.ms.";
-    LEADER_THROTTLED_RATE Gauge "kafka_server_leaderreplication_byte_rate" []
+    LEADER_THROTTLED_RATE Gauge "kafka.server:type=LeaderReplication/byte-rate" []
         "Bytes per second sent for throttled replicas, while leader.replication.throttled.rate is set.";
-    FOLLOWER_THROTTLED_RATE Gauge "kafka_server_followerreplication_byte_rate" []
+    FOLLOWER_THROTTLED_RATE Gauge "kafka.server:type=FollowerReplication/byte-rate" []
         "Bytes per second fetched for throttled replicas, while follower.replication.throttled.rate is set.";
-    ISR_SHRINKS Counter "kafka_server_replicamanager_isrshrinks_total" []
+    ISR_SHRINKS Meter "kafka.server:type=ReplicaManager,name=IsrShrinksPerSec" []
         "Replicas removed from the ISR of partitions led by this node.";
-    ISR_EXPANDS Counter "kafka_server_replicamanager_isrexpands_total" []
+    ISR_EXPANDS Meter "kafka.server:type=ReplicaManager,name=IsrExpandsPerSec" []
         "Replicas added to the ISR of partitions led by this node.";
-    ISR_FAILURES Counter "kafka_server_replicamanager_failedisrupdates_total" []
+    ISR_FAILURES Meter "kafka.server:type=ReplicaManager,name=FailedIsrUpdatesPerSec" []
         "ISR changes rejected by the controller.";
+    FOLLOWER_LAG_MAX Gauge "kafka.server:type=ReplicaFetcherManager,name=MaxLag" ["clientId=Replica"]
+        "Highest lag of a follower on this node, in offsets.";
+    FOLLOWER_LAG Gauge "kafka.server:type=FetcherLagMetrics,name=ConsumerLag" ["clientId" "topic" "partition"]
+        "Offsets between the log end of a follower and the high watermark that it has received with its last records.";
+    DELAYED_REQUESTS Gauge "kafka.server:type=DelayedOperationPurgatory,name=NumDelayedOperations" ["delayedOperation"]
+        "Produce requests that wait for replicas, and Fetch requests that wait for records.";
+    PURGATORY_SIZE Gauge "kafka.server:type=DelayedOperationPurgatory,name=PurgatorySize" ["delayedOperation"]
+        "Same as the number of delayed operations. Kafka also counts each partition, and completed requests.";
+    FETCH_SESSIONS Gauge "kafka.server:type=FetchSessionCache,name=NumIncrementalFetchSessions" []
+        "Fetch sessions in the cache.";
+    FETCH_SESSION_PARTITIONS Gauge "kafka.server:type=FetchSessionCache,name=NumIncrementalFetchPartitionsCached" []
+        "Partitions of all fetch sessions.";
+    FETCH_SESSION_EVICTIONS Meter "kafka.server:type=FetchSessionCache,name=IncrementalFetchSessionEvictionsPerSec" []
+        "Fetch sessions that were evicted for new ones.";
 
-    ACTIVE_CONTROLLERS Gauge "kafka_controller_kafkacontroller_activecontrollercount" []
+    ACTIVE_CONTROLLERS Gauge "kafka.controller:type=KafkaController,name=ActiveControllerCount" []
         "1 on the active controller, 0 on others. Only controllers serve the families kafka_controller.";
-    OFFLINE_PARTITIONS Gauge "kafka_controller_kafkacontroller_offlinepartitionscount" []
+    OFFLINE_PARTITIONS Gauge "kafka.controller:type=KafkaController,name=OfflinePartitionsCount" []
         "Partitions of the cluster without a leader.";
-    IMBALANCE Gauge "kafka_controller_kafkacontroller_preferredreplicaimbalancecount" []
+    IMBALANCE Gauge "kafka.controller:type=KafkaController,name=PreferredReplicaImbalanceCount" []
         "Partitions of the cluster whose leader is not the preferred replica.";
-    COMMITTED_OFFSET Gauge "kafka_controller_kafkacontroller_lastcommittedrecordoffset" []
+    COMMITTED_OFFSET Gauge "kafka.controller:type=KafkaController,name=LastCommittedRecordOffset" []
         "Offset of the last metadata record that this controller knows as committed.";
-    APPLIED_OFFSET Gauge "kafka_controller_kafkacontroller_lastappliedrecordoffset" []
+    APPLIED_OFFSET Gauge "kafka.controller:type=KafkaController,name=LastAppliedRecordOffset" []
         "Offset of the last metadata record that this controller has applied.";
-    APPLIED_TIMESTAMP Gauge "kafka_controller_kafkacontroller_lastappliedrecordtimestamp" []
+    APPLIED_TIMESTAMP Gauge "kafka.controller:type=KafkaController,name=LastAppliedRecordTimestamp" []
         "Timestamp of that record in milliseconds since 1970.";
-    APPLIED_LAG Gauge "kafka_controller_kafkacontroller_lastappliedrecordlagms" []
+    APPLIED_LAG Gauge "kafka.controller:type=KafkaController,name=LastAppliedRecordLagMs" []
         "Milliseconds since that timestamp.";
-    METADATA_ERRORS Gauge "kafka_controller_kafkacontroller_metadataerrorcount" []
+    METADATA_ERRORS Gauge "kafka.controller:type=KafkaController,name=MetadataErrorCount" []
         "Operations whose records could not be applied, and snapshots that could not be written. Other metadata errors stop the node.";
-    GLOBAL_TOPICS Gauge "kafka_controller_kafkacontroller_globaltopiccount" []
+    GLOBAL_TOPICS Gauge "kafka.controller:type=KafkaController,name=GlobalTopicCount" []
         "Topics of the cluster.";
-    GLOBAL_PARTITIONS Gauge "kafka_controller_kafkacontroller_globalpartitioncount" []
+    GLOBAL_PARTITIONS Gauge "kafka.controller:type=KafkaController,name=GlobalPartitionCount" []
         "Partitions of the cluster.";
-    ACTIVE_BROKERS Gauge "kafka_controller_kafkacontroller_activebrokercount" []
+    ACTIVE_BROKERS Gauge "kafka.controller:type=KafkaController,name=ActiveBrokerCount" []
         "Registered brokers that are not fenced.";
-    FENCED_BROKERS Gauge "kafka_controller_kafkacontroller_fencedbrokercount" []
+    FENCED_BROKERS Gauge "kafka.controller:type=KafkaController,name=FencedBrokerCount" []
         "Registered brokers that are fenced.";
+    BROKER_APPLIED_OFFSET Gauge "kafka.server:type=broker-metadata-metrics/last-applied-record-offset" []
+        "Offset of the last metadata record that this broker has applied.";
+    BROKER_APPLIED_TIMESTAMP Gauge "kafka.server:type=broker-metadata-metrics/last-applied-record-timestamp" []
+        "Timestamp of the last applied metadata record in milliseconds since 1970.";
+    BROKER_APPLIED_LAG Gauge "kafka.server:type=broker-metadata-metrics/last-applied-record-lag-ms" []
+        "Age of the last applied metadata record in milliseconds.";
+    BROKER_METADATA_ERRORS Gauge "kafka.server:type=broker-metadata-metrics/metadata-load-error-count" []
+        "Metadata errors that do not stop the node, such as snapshots that could not be written.";
+    CONTROLLER_ID Gauge "kafka.server:type=MetadataLoader,name=CurrentControllerId" []
+        "Node id of the active controller, -1 if none is known.";
 
-    UNCLEAN_ELECTIONS Counter "kafka_controller_controllerstats_uncleanleaderelections_total" []
+    UNCLEAN_ELECTIONS Meter "kafka.controller:type=ControllerStats,name=UncleanLeaderElectionsPerSec" []
         "Elections of leaders outside the ISR. Acknowledged records may be lost.";
 
-    RAFT_LEADER Gauge "kafka_server_raftmetrics_current_leader" []
+    RAFT_LEADER Gauge "kafka.server:type=raft-metrics/current-leader" []
         "Node id of the active controller, -1 if none is known.";
-    RAFT_EPOCH Gauge "kafka_server_raftmetrics_current_epoch" []
+    RAFT_EPOCH Gauge "kafka.server:type=raft-metrics/current-epoch" []
         "Leader epoch of the metadata log.";
-    RAFT_HIGH_WATERMARK Gauge "kafka_server_raftmetrics_high_watermark" []
+    RAFT_HIGH_WATERMARK Gauge "kafka.server:type=raft-metrics/high-watermark" []
         "High watermark of the metadata log.";
-    RAFT_LOG_END Gauge "kafka_server_raftmetrics_log_end_offset" []
+    RAFT_LOG_END Gauge "kafka.server:type=raft-metrics/log-end-offset" []
         "Log end offset of this node's copy of the metadata log.";
-    RAFT_STATE Gauge "kafka_server_raftmetrics_current_state" ["current_state"]
-        "Always 1. The label is the state of this node in the quorum, such as leader, follower or observer.";
-    RAFT_VOTE Gauge "kafka_server_raftmetrics_current_vote" []
+    RAFT_STATE Text "kafka.server:type=raft-metrics/current-state" []
+        "State of this node in the quorum, such as leader, follower or observer.";
+    RAFT_VOTE Gauge "kafka.server:type=raft-metrics/current-vote" []
         "Node id for which this node has voted in the current epoch, -1 if there is none.";
-    RAFT_APPENDS Gauge "kafka_server_raftmetrics_append_records_rate" []
+    RAFT_VOTERS Gauge "kafka.server:type=raft-metrics/number-of-voters" []
+        "Voters of the quorum.";
+    RAFT_APPENDS Gauge "kafka.server:type=raft-metrics/append-records-rate" []
         "Metadata records per second that this node has appended as the leader, in the last minute.";
-    RAFT_FETCHES Gauge "kafka_server_raftmetrics_fetch_records_rate" []
+    RAFT_FETCHES Gauge "kafka.server:type=raft-metrics/fetch-records-rate" []
         "Metadata records per second that this node has fetched, in the last minute.";
-    RAFT_COMMIT_LATENCY Gauge "kafka_server_raftmetrics_commit_latency_avg" []
+    RAFT_COMMIT_LATENCY Gauge "kafka.server:type=raft-metrics/commit-latency-avg" []
         "Average milliseconds from an append of this leader to its commit, in the last minute. NaN on other nodes.";
-    RAFT_REQUESTS Counter "kafka_server_raftchannelmetrics_request_total" []
+    RAFT_REQUESTS Total "kafka.server:type=raft-channel-metrics/request" []
         "Requests for votes and for the metadata log that this node has sent.";
-    RAFT_RESPONSES Counter "kafka_server_raftchannelmetrics_response_total" []
+    RAFT_RESPONSES Total "kafka.server:type=raft-channel-metrics/response" []
         "Responses to the requests for votes and for the metadata log.";
-    RAFT_BYTES_OUT Counter "kafka_server_raftchannelmetrics_outgoing_byte_total" []
+    RAFT_BYTES_OUT Total "kafka.server:type=raft-channel-metrics/outgoing-byte" []
         "Bytes of the requests for votes and for the metadata log.";
-    RAFT_BYTES_IN Counter "kafka_server_raftchannelmetrics_incoming_byte_total" []
+    RAFT_BYTES_IN Total "kafka.server:type=raft-channel-metrics/incoming-byte" []
         "Bytes of the responses to the requests for votes and for the metadata log.";
 
-    REQUESTS Counter "kafka_network_requestmetrics_requests_total" ["request" "version"]
+    REQUESTS Meter "kafka.network:type=RequestMetrics,name=RequestsPerSec" ["request" "version"]
         "Requests by API and version. As in Kafka, fetches also count as FetchConsumer or FetchFollower.";
-    REQUEST_TIMES Summary "kafka_network_requestmetrics_totaltimems" ["request" "quantile"]
+    REQUEST_TIMES Histogram "kafka.network:type=RequestMetrics,name=TotalTimeMs" ["request"]
         "Milliseconds from receiving a request to its response, over the last minutes. Of Produce and Fetch, every 16th request is measured.";
-    REQUEST_LOCAL_TIMES Summary "kafka_network_requestmetrics_localtimems" ["request" "quantile"]
+    REQUEST_LOCAL_TIMES Histogram "kafka.network:type=RequestMetrics,name=LocalTimeMs" ["request"]
         "Milliseconds until a request is answered or starts to wait.";
-    REQUEST_REMOTE_TIMES Summary "kafka_network_requestmetrics_remotetimems" ["request" "quantile"]
+    REQUEST_REMOTE_TIMES Histogram "kafka.network:type=RequestMetrics,name=RemoteTimeMs" ["request"]
         "Milliseconds that a request waits for replicas, records, disks or other group members.";
-    REQUEST_BYTES Summary "kafka_network_requestmetrics_requestbytes" ["request" "quantile"]
+    REQUEST_BYTES Histogram "kafka.network:type=RequestMetrics,name=RequestBytes" ["request"]
         "Size of the measured requests.";
-    NETWORK_IDLE Gauge "kafka_network_socketserver_networkprocessoravgidlepercent" []
+    NETWORK_IDLE Gauge "kafka.network:type=SocketServer,name=NetworkProcessorAvgIdlePercent" []
         "Idle share of the threads that handle requests, from 0 to 1.";
-    HANDLER_IDLE Gauge "kafka_server_kafkarequesthandlerpool_requesthandleravgidlepercent" []
-        "Same as the network processor idle share: Ottla has one thread pool for both.";
-    NETWORK_IDLE_STRIMZI Gauge "kafka_network_socketserver_networkprocessoravgidle_percent" []
-        "Idle share of the threads that handle requests, under the name of Strimzi's rules.";
-    HANDLER_IDLE_STRIMZI Gauge "kafka_server_kafkarequesthandlerpool_requesthandleravgidle_percent" []
-        "Idle share of the threads that handle requests, under the name of Strimzi's rules.";
-    CONNECTIONS Gauge "kafka_server_socket_server_metrics_connection_count" ["listener"]
+    HANDLER_IDLE TimeMeter "kafka.server:type=KafkaRequestHandlerPool,name=RequestHandlerAvgIdlePercent" []
+        "Idle time of the threads that handle requests. They are also the network threads.";
+    CONNECTIONS Gauge "kafka.server:type=socket-server-metrics/connection-count" ["listener" "networkProcessor=0"]
         "Open connections.";
-    BROKER_STATE Gauge "kafka_server_kafkaserver_brokerstate" []
+    CREATED_CONNECTIONS Total "kafka.server:type=socket-server-metrics/connection-creation" ["listener" "networkProcessor=0"]
+        "Accepted connections.";
+    CLOSED_CONNECTIONS Total "kafka.server:type=socket-server-metrics/connection-close" ["listener" "networkProcessor=0"]
+        "Closed connections.";
+    BROKER_STATE Gauge "kafka.server:type=KafkaServer,name=BrokerState" []
         "3 while the broker runs, 6 during a controlled shutdown.";
-    CLUSTER_ID Gauge "kafka_server_kafkaserver_clusterid" ["clusterid"]
-        "Id of the cluster; always 1.";
-    DISK_READ Counter "kafka_server_kafkaserver_linux_disk_read_bytes" []
+    CLUSTER_ID Text "kafka.server:type=KafkaServer,name=ClusterId" []
+        "Id of the cluster.";
+    DISK_READ Gauge "kafka.server:type=KafkaServer,name=linux-disk-read-bytes" []
         "Bytes read from disks by the process.";
-    DISK_WRITTEN Counter "kafka_server_kafkaserver_linux_disk_write_bytes" []
+    DISK_WRITTEN Gauge "kafka.server:type=KafkaServer,name=linux-disk-write-bytes" []
         "Bytes written to disks by the process.";
-    DISK_CANCELLED Counter "kafka_server_kafkaserver_linux_disk_cancelled_write_bytes" []
+    DISK_CANCELLED Gauge "kafka.server:type=KafkaServer,name=linux-disk-cancelled-write-bytes" []
         "Bytes that were deleted or truncated before they were written to a disk.";
-    DISK_RCHAR Counter "kafka_server_kafkaserver_linux_disk_rchar" []
+    DISK_RCHAR Gauge "kafka.server:type=KafkaServer,name=linux-disk-rchar" []
         "Bytes returned by read system calls, including those from the page cache.";
-    DISK_WCHAR Counter "kafka_server_kafkaserver_linux_disk_wchar" []
+    DISK_WCHAR Gauge "kafka.server:type=KafkaServer,name=linux-disk-wchar" []
         "Bytes passed to write system calls.";
-    DISK_SYSCR Counter "kafka_server_kafkaserver_linux_disk_syscr" []
+    DISK_SYSCR Gauge "kafka.server:type=KafkaServer,name=linux-disk-syscr" []
         "Read system calls of the process.";
-    DISK_SYSCW Counter "kafka_server_kafkaserver_linux_disk_syscw" []
+    DISK_SYSCW Gauge "kafka.server:type=KafkaServer,name=linux-disk-syscw" []
         "Write system calls of the process.";
 
-    LOG_SIZE Gauge "kafka_log_log_size" ["topic" "partition"]
+    LOG_SIZE Gauge "kafka.log:type=Log,name=Size" ["topic" "partition"]
         "Size of a replica's log in bytes.";
-    LOG_START Gauge "kafka_log_log_logstartoffset" ["topic" "partition"]
+    LOG_START Gauge "kafka.log:type=Log,name=LogStartOffset" ["topic" "partition"]
         "Log start offset of a replica.";
-    LOG_END Gauge "kafka_log_log_logendoffset" ["topic" "partition"]
+    LOG_END Gauge "kafka.log:type=Log,name=LogEndOffset" ["topic" "partition"]
         "Log end offset of a replica.";
-    LOG_SEGMENTS Gauge "kafka_log_log_numlogsegments" ["topic" "partition"]
+    LOG_SEGMENTS Gauge "kafka.log:type=Log,name=NumLogSegments" ["topic" "partition"]
         "Number of segments of a replica.";
-    OFFLINE_DIRS Gauge "kafka_log_logmanager_offlinelogdirectorycount" []
+    OFFLINE_DIRS Gauge "kafka.log:type=LogManager,name=OfflineLogDirectoryCount" []
         "Failed log directories.";
+    DIR_OFFLINE Gauge "kafka.log:type=LogManager,name=LogDirectoryOffline" ["logDirectory"]
+        "1 if the log directory has failed.";
     DAMAGED_REPLICAS Gauge "ottla_log_damaged_replicas" []
         "Replicas of this node with damaged records that are not repaired yet.";
     LOST_OFFSETS Gauge "ottla_log_lost_offsets" []
@@ -202,32 +243,32 @@ families! {
     SCRUB_AGE Gauge "ottla_scrub_pass_age_seconds" ["logDirectory"]
         "Time since the scrubber completed its last pass, or started the first one. Only served if background passes are enabled.";
 
-    CLEANER_DIRTY Gauge "kafka_log_logcleanermanager_max_dirty_percent" []
+    CLEANER_DIRTY Gauge "kafka.log:type=LogCleanerManager,name=max-dirty-percent" []
         "Highest share of uncompacted data among all logs. This and the next six families are served while the log cleaner runs.";
-    CLEANER_UNCLEANABLE Gauge "kafka_log_logcleanermanager_uncleanable_partitions_count" ["logDirectory"]
+    CLEANER_UNCLEANABLE Gauge "kafka.log:type=LogCleanerManager,name=uncleanable-partitions-count" ["logDirectory"]
         "Partitions excluded from compaction after an error.";
-    CLEANER_UNCLEANABLE_BYTES Gauge "kafka_log_logcleanermanager_uncleanable_bytes" ["logDirectory"]
+    CLEANER_UNCLEANABLE_BYTES Gauge "kafka.log:type=LogCleanerManager,name=uncleanable-bytes" ["logDirectory"]
         "Uncompacted bytes in partitions excluded from compaction.";
-    CLEANER_RECOPIED Gauge "kafka_log_logcleaner_cleaner_recopy_percent" []
+    CLEANER_RECOPIED Gauge "kafka.log:type=LogCleaner,name=cleaner-recopy-percent" []
         "Bytes written in percent of bytes read, in the last compactions.";
-    CLEANER_TIME Gauge "kafka_log_logcleaner_max_clean_time_secs" []
+    CLEANER_TIME Gauge "kafka.log:type=LogCleaner,name=max-clean-time-secs" []
         "Duration of the longest of the last compactions in seconds.";
-    CLEANER_DELAY Gauge "kafka_log_logcleaner_max_compaction_delay_secs" []
+    CLEANER_DELAY Gauge "kafka.log:type=LogCleaner,name=max-compaction-delay-secs" []
         "Seconds by which the oldest uncompacted record exceeds max.compaction.lag.ms.";
-    CLEANER_DEAD Gauge "kafka_log_logcleaner_deadthreadcount" []
+    CLEANER_DEAD Gauge "kafka.log:type=LogCleaner,name=DeadThreadCount" []
         "Log cleaner threads that have failed.";
 
-    REPLICAS_COUNT Gauge "kafka_cluster_partition_replicascount" ["topic" "partition"]
-        "Replicas of a partition. The families kafka_cluster_partition and kafka_topic_partition contain the partitions led by this node.";
-    ISR_COUNT Gauge "kafka_cluster_partition_insyncreplicascount" ["topic" "partition"]
+    REPLICAS_COUNT Gauge "kafka.cluster:type=Partition,name=ReplicasCount" ["topic" "partition"]
+        "Replicas of a partition. This and the next five families contain the partitions led by this node.";
+    ISR_COUNT Gauge "kafka.cluster:type=Partition,name=InSyncReplicasCount" ["topic" "partition"]
         "In-sync replicas of a partition.";
-    PARTITION_UNDER_REPLICATED Gauge "kafka_cluster_partition_underreplicated" ["topic" "partition"]
+    PARTITION_UNDER_REPLICATED Gauge "kafka.cluster:type=Partition,name=UnderReplicated" ["topic" "partition"]
         "1 if a replica is outside the ISR.";
-    PARTITION_UNDER_MIN_ISR Gauge "kafka_cluster_partition_underminisr" ["topic" "partition"]
+    PARTITION_UNDER_MIN_ISR Gauge "kafka.cluster:type=Partition,name=UnderMinIsr" ["topic" "partition"]
         "1 if there are fewer in-sync replicas than min.insync.replicas.";
-    PARTITION_AT_MIN_ISR Gauge "kafka_cluster_partition_atminisr" ["topic" "partition"]
+    PARTITION_AT_MIN_ISR Gauge "kafka.cluster:type=Partition,name=AtMinIsr" ["topic" "partition"]
         "1 if there are exactly min.insync.replicas in-sync replicas.";
-    STABLE_LAG Gauge "kafka_cluster_partition_laststableoffsetlag" ["topic" "partition"]
+    STABLE_LAG Gauge "kafka.cluster:type=Partition,name=LastStableOffsetLag" ["topic" "partition"]
         "Offsets between the last stable offset and the high watermark, held back by open transactions.";
 
     BROKERS Gauge "kafka_brokers" []
@@ -241,7 +282,7 @@ families! {
     TOPIC_OLDEST Gauge "kafka_topic_partition_oldest_offset" ["topic" "partition"]
         "Log start offset of a partition.";
     TOPIC_LEADER Gauge "kafka_topic_partition_leader" ["topic" "partition"]
-        "Node id of the leader.";
+        "Node id of the leader, -1 if there is none.";
     TOPIC_PREFERRED Gauge "kafka_topic_partition_leader_is_preferred" ["topic" "partition"]
         "1 if the leader is the preferred replica.";
     TOPIC_REPLICAS Gauge "kafka_topic_partition_replicas" ["topic" "partition"]
@@ -261,95 +302,125 @@ families! {
         "Offsets between the committed offset and the high watermark; NaN if the leader of the partition does not report it within 2 s.";
     GROUP_LAG_SUM Gauge "kafka_consumergroup_lag_sum" ["consumergroup" "topic"]
         "Sum of the lag of a topic; NaN if the lag of a partition is unknown.";
-    GROUPS Gauge "kafka_coordinator_group_groupmetadatamanager_numgroups" []
-        "Groups coordinated by this node.";
-    CLASSIC_GROUPS Gauge "kafka_server_group_coordinator_metrics_classic_group_count" ["state"]
+    GROUPS Gauge "kafka.coordinator.group:type=GroupMetadataManager,name=NumGroups" []
         "Classic groups coordinated by this node.";
-    COORDINATOR_PARTITIONS Gauge "kafka_server_group_coordinator_metrics_num_partitions" ["state"]
-        "Partitions of the offsets topic led by this node that are active, loading or failed.";
-    OFFSET_COUNT Gauge "kafka_server_group_coordinator_metrics_offset_count" []
+    PREPARING_GROUPS Gauge "kafka.coordinator.group:type=GroupMetadataManager,name=NumGroupsPreparingRebalance" []
+        "Classic groups in the state PreparingRebalance.";
+    COMPLETING_GROUPS Gauge "kafka.coordinator.group:type=GroupMetadataManager,name=NumGroupsCompletingRebalance" []
+        "Classic groups in the state CompletingRebalance.";
+    STABLE_GROUPS Gauge "kafka.coordinator.group:type=GroupMetadataManager,name=NumGroupsStable" []
+        "Classic groups in the state Stable.";
+    DEAD_GROUPS Gauge "kafka.coordinator.group:type=GroupMetadataManager,name=NumGroupsDead" []
+        "Classic groups in the state Dead.";
+    EMPTY_GROUPS Gauge "kafka.coordinator.group:type=GroupMetadataManager,name=NumGroupsEmpty" []
+        "Classic groups in the state Empty.";
+    GROUP_METADATA_OFFSETS Gauge "kafka.coordinator.group:type=GroupMetadataManager,name=NumOffsets" []
         "Committed offsets of the groups coordinated by this node.";
+    GROUP_COUNT Gauge "kafka.server:type=group-coordinator-metrics/group-count" ["protocol"]
+        "Groups of each protocol that this node coordinates.";
+    CLASSIC_GROUPS Gauge "kafka.server:type=group-coordinator-metrics/classic-group-count" ["state"]
+        "Classic groups coordinated by this node.";
+    CONSUMER_GROUPS Gauge "kafka.server:type=group-coordinator-metrics/consumer-group-count" ["state"]
+        "Consumer groups coordinated by this node.";
+    SHARE_GROUPS Gauge "kafka.server:type=group-coordinator-metrics/share-group-count" ["state"]
+        "Share groups coordinated by this node.";
+    STREAMS_GROUPS Gauge "kafka.server:type=group-coordinator-metrics/streams-group-count" ["state"]
+        "Streams groups coordinated by this node.";
+    COORDINATOR_PARTITIONS Gauge "kafka.server:type=group-coordinator-metrics/num-partitions" ["state"]
+        "Partitions of the offsets topic led by this node that are active, loading or failed.";
+    OFFSET_COUNT Gauge "kafka.server:type=group-coordinator-metrics/offset-count" []
+        "Committed offsets of the groups coordinated by this node.";
+    GROUP_LOAD_AVG Gauge "kafka.server:type=group-coordinator-metrics/partition-load-time-avg" []
+        "Average milliseconds to load a partition of the group coordinator, in the last minute; NaN without a load.";
+    GROUP_LOAD_MAX Gauge "kafka.server:type=group-coordinator-metrics/partition-load-time-max" []
+        "Maximum milliseconds to load a partition of the group coordinator, in the last minute; NaN without a load.";
+    TRANSACTION_LOAD_AVG Gauge "kafka.server:type=transaction-coordinator-metrics/partition-load-time-avg" []
+        "Average milliseconds to load a partition of the transaction coordinator, in the last minute; NaN without a load.";
+    TRANSACTION_LOAD_MAX Gauge "kafka.server:type=transaction-coordinator-metrics/partition-load-time-max" []
+        "Maximum milliseconds to load a partition of the transaction coordinator, in the last minute; NaN without a load.";
+    FAILED_VERIFICATIONS Meter "kafka.server:type=AddPartitionsToTxnManager,name=VerificationFailureRate" []
+        "Failed attempts to verify that a partition is part of a transaction.";
     GROUPS_LEFT_OUT Gauge "ottla_consumergroups_left_out" []
         "Groups omitted from the output after 100,000 committed offsets.";
-    ACKNOWLEDGEMENTS Counter "kafka_server_sharegroupmetrics_recordacknowledgements_total" ["ackType"]
+    ACKNOWLEDGEMENTS Meter "kafka.server:type=ShareGroupMetrics,name=RecordAcknowledgementsPerSec" ["ackType"]
         "Records that members of share groups have acknowledged with Accept, Release, Reject or Renew.";
-    DEAD_LETTER_RECORDS Counter "kafka_server_sharegroupmetrics_deadletterqueuerecordcount_count" ["group"]
+    DEAD_LETTER_RECORDS Meter "kafka.server:type=ShareGroupMetrics,name=DeadLetterQueueRecordCount" ["group"]
         "Records that this node has written to the dead-letter queue of a share group.";
-    DEAD_LETTER_REQUESTS Counter "kafka_server_sharegroupmetrics_deadletterqueuetotalproducerequests_total" ["group"]
+    DEAD_LETTER_REQUESTS Meter "kafka.server:type=ShareGroupMetrics,name=DeadLetterQueueTotalProduceRequestsPerSec" ["group"]
         "Attempts to write a batch to the dead-letter queue.";
-    DEAD_LETTER_FAILURES Counter "kafka_server_sharegroupmetrics_deadletterqueuefailedproducerequests_total" ["group"]
+    DEAD_LETTER_FAILURES Meter "kafka.server:type=ShareGroupMetrics,name=DeadLetterQueueFailedProduceRequestsPerSec" ["group"]
         "Batches for the dead-letter queue whose last attempt has failed.";
     DEAD_LETTERS_DROPPED Counter "ottla_deadletterqueue_dropped_records_total" ["group"]
         "Records that were archived without reaching the dead-letter queue, including those for a missing or unsuitable topic.";
 
-    REMOTE_COPY_LAG_BYTES Gauge "kafka_server_brokertopicmetrics_remotecopylagbytes" ["topic"]
+    REMOTE_COPY_LAG_BYTES Gauge "kafka.server:type=BrokerTopicMetrics,name=RemoteCopyLagBytes" ["topic"]
         "Size of the segments that are due to be copied to remote storage.";
-    REMOTE_COPY_LAG_SEGMENTS Gauge "kafka_server_brokertopicmetrics_remotecopylagsegments" ["topic"]
+    REMOTE_COPY_LAG_SEGMENTS Gauge "kafka.server:type=BrokerTopicMetrics,name=RemoteCopyLagSegments" ["topic"]
         "Segments that are due to be copied to remote storage.";
-    REMOTE_DELETE_LAG_BYTES Gauge "kafka_server_brokertopicmetrics_remotedeletelagbytes" ["topic"]
+    REMOTE_DELETE_LAG_BYTES Gauge "kafka.server:type=BrokerTopicMetrics,name=RemoteDeleteLagBytes" ["topic"]
         "Size of the remote segments whose deletion is not finished.";
-    REMOTE_DELETE_LAG_SEGMENTS Gauge "kafka_server_brokertopicmetrics_remotedeletelagsegments" ["topic"]
+    REMOTE_DELETE_LAG_SEGMENTS Gauge "kafka.server:type=BrokerTopicMetrics,name=RemoteDeleteLagSegments" ["topic"]
         "Remote segments whose deletion is not finished.";
-    REMOTE_SIZE Gauge "kafka_server_brokertopicmetrics_remotelogsizebytes" ["topic"]
+    REMOTE_SIZE Gauge "kafka.server:type=BrokerTopicMetrics,name=RemoteLogSizeBytes" ["topic"]
         "Size of the remote segments of the partitions that this node leads, before compression.";
-    REMOTE_SEGMENTS Gauge "kafka_server_brokertopicmetrics_remotelogmetadatacount" ["topic"]
+    REMOTE_SEGMENTS Gauge "kafka.server:type=BrokerTopicMetrics,name=RemoteLogMetadataCount" ["topic"]
         "Remote segments of the partitions that this node leads.";
-    REMOTE_COPY_BYTES Counter "kafka_server_brokertopicmetrics_remotecopybytes_total" ["topic"]
+    REMOTE_COPY_BYTES Meter "kafka.server:type=BrokerTopicMetrics,name=RemoteCopyBytesPerSec" ["topic"]
         "Bytes uploaded to remote storage.";
-    REMOTE_COPY_REQUESTS Counter "kafka_server_brokertopicmetrics_remotecopyrequests_total" ["topic"]
+    REMOTE_COPY_REQUESTS Meter "kafka.server:type=BrokerTopicMetrics,name=RemoteCopyRequestsPerSec" ["topic"]
         "Attempts to copy a segment.";
-    REMOTE_COPY_ERRORS Counter "kafka_server_brokertopicmetrics_remotecopyerrors_total" ["topic"]
+    REMOTE_COPY_ERRORS Meter "kafka.server:type=BrokerTopicMetrics,name=RemoteCopyErrorsPerSec" ["topic"]
         "Failed attempts to copy a segment.";
-    REMOTE_FETCH_BYTES Counter "kafka_server_brokertopicmetrics_remotefetchbytes_total" ["topic"]
+    REMOTE_FETCH_BYTES Meter "kafka.server:type=BrokerTopicMetrics,name=RemoteFetchBytesPerSec" ["topic"]
         "Bytes of records downloaded from remote storage, including read-ahead.";
-    REMOTE_FETCH_REQUESTS Counter "kafka_server_brokertopicmetrics_remotefetchrequests_total" ["topic"]
+    REMOTE_FETCH_REQUESTS Meter "kafka.server:type=BrokerTopicMetrics,name=RemoteFetchRequestsPerSec" ["topic"]
         "Downloads of manifests and records.";
-    REMOTE_FETCH_ERRORS Counter "kafka_server_brokertopicmetrics_remotefetcherrors_total" ["topic"]
+    REMOTE_FETCH_ERRORS Meter "kafka.server:type=BrokerTopicMetrics,name=RemoteFetchErrorsPerSec" ["topic"]
         "Failed downloads of manifests and records.";
-    REMOTE_DELETE_REQUESTS Counter "kafka_server_brokertopicmetrics_remotedeleterequests_total" ["topic"]
+    REMOTE_DELETE_REQUESTS Meter "kafka.server:type=BrokerTopicMetrics,name=RemoteDeleteRequestsPerSec" ["topic"]
         "Attempts to delete a batch of remote segments.";
-    REMOTE_DELETE_ERRORS Counter "kafka_server_brokertopicmetrics_remotedeleteerrors_total" ["topic"]
+    REMOTE_DELETE_ERRORS Meter "kafka.server:type=BrokerTopicMetrics,name=RemoteDeleteErrorsPerSec" ["topic"]
         "Failed attempts to delete a batch of remote segments.";
-    REMOTE_FOLLOWER_STARTS Counter "kafka_server_brokertopicmetrics_buildremotelogauxstaterequests_total" ["topic"]
+    REMOTE_FOLLOWER_STARTS Meter "kafka.server:type=BrokerTopicMetrics,name=BuildRemoteLogAuxStateRequestsPerSec" ["topic"]
         "Attempts to start a follower after the remote segments.";
-    REMOTE_FOLLOWER_START_ERRORS Counter "kafka_server_brokertopicmetrics_buildremotelogauxstateerrors_total" ["topic"]
+    REMOTE_FOLLOWER_START_ERRORS Meter "kafka.server:type=BrokerTopicMetrics,name=BuildRemoteLogAuxStateErrorsPerSec" ["topic"]
         "Failed attempts to start a follower after the remote segments.";
     REMOTE_WAITS Gauge "ottla_tiered_waiting_partitions" ["topic" "kind"]
         "Partitions whose work has waited for more than 5 seconds: a copy, deletion, read or follower for the object store, a quota, memory or the metadata topic, or a copy for a transaction.";
 
-    REQUEST_ERRORS Counter "kafka_network_requestmetrics_errors_total" ["request" "error"]
+    REQUEST_ERRORS Meter "kafka.network:type=RequestMetrics,name=ErrorsPerSec" ["request" "error"]
         "Error codes in responses, other than NONE. Each partition or group of a response counts. ShareFetch responses with records do not count.";
-    FAILED_AUTHENTICATIONS Counter "kafka_server_socket_server_metrics_failed_authentication_total" ["listener"]
+    FAILED_AUTHENTICATIONS Total "kafka.server:type=socket-server-metrics/failed-authentication" ["listener" "networkProcessor=0"]
         "Failed SASL authentications and TLS handshakes.";
-    AUTHENTICATIONS Counter "kafka_server_socket_server_metrics_successful_authentication_total" ["listener"]
+    AUTHENTICATIONS Total "kafka.server:type=socket-server-metrics/successful-authentication" ["listener" "networkProcessor=0"]
         "Successful SASL authentications. Kafka also counts connections without SASL.";
-    REAUTHENTICATIONS Counter "kafka_server_socket_server_metrics_successful_reauthentication_total" ["listener"]
+    REAUTHENTICATIONS Total "kafka.server:type=socket-server-metrics/successful-reauthentication" ["listener" "networkProcessor=0"]
         "Successful SASL reauthentications.";
-    FAILED_REAUTHENTICATIONS Counter "kafka_server_socket_server_metrics_failed_reauthentication_total" ["listener"]
+    FAILED_REAUTHENTICATIONS Total "kafka.server:type=socket-server-metrics/failed-reauthentication" ["listener" "networkProcessor=0"]
         "Failed SASL reauthentications.";
-    EXPIRED_CONNECTIONS Counter "kafka_server_socket_server_metrics_expired_connections_killed_count" ["listener"]
+    EXPIRED_CONNECTIONS Gauge "kafka.server:type=socket-server-metrics/expired-connections-killed-count" ["listener" "networkProcessor=0"]
         "Connections that were closed because of a request after the end of their SASL session.";
-    ALL_EXPIRED_CONNECTIONS Gauge "kafka_network_socketserver_expiredconnectionskilledcount" []
+    ALL_EXPIRED_CONNECTIONS Gauge "kafka.network:type=SocketServer,name=ExpiredConnectionsKilledCount" []
         "Sum of the expired connections of all listeners.";
-    INVALID_CHECKSUMS Counter "kafka_server_brokertopicmetrics_invalidmessagecrcrecords_total" []
+    INVALID_CHECKSUMS Meter "kafka.server:type=BrokerTopicMetrics,name=InvalidMessageCrcRecordsPerSec" []
         "Produced batches with a wrong checksum.";
-    INVALID_OFFSETS Counter "kafka_server_brokertopicmetrics_invalidoffsetorsequencerecords_total" []
+    INVALID_OFFSETS Meter "kafka.server:type=BrokerTopicMetrics,name=InvalidOffsetOrSequenceRecordsPerSec" []
         "Produced batches with invalid offsets or a negative sequence number, and control batches of clients.";
-    MISSING_KEYS Counter "kafka_server_brokertopicmetrics_nokeycompactedtopicrecords_total" []
+    MISSING_KEYS Meter "kafka.server:type=BrokerTopicMetrics,name=NoKeyCompactedTopicRecordsPerSec" []
         "Records without a key that a compacted topic has rejected.";
-    PRODUCE_QUOTA_RATE Gauge "kafka_server_produce_byte_rate" ["user" "client_id"]
+    PRODUCE_QUOTA_RATE Gauge "kafka.server:type=Produce/byte-rate" ["user" "client-id"]
         "Produced bytes per second. This and the next five families cover the quota windows, for up to 500 clients with such a quota, throttled ones first.";
-    PRODUCE_QUOTA_THROTTLE Gauge "kafka_server_produce_throttle_time" ["user" "client_id"]
+    PRODUCE_QUOTA_THROTTLE Gauge "kafka.server:type=Produce/throttle-time" ["user" "client-id"]
         "Average throttle time in milliseconds because of producer_byte_rate; NaN without throttling.";
-    FETCH_QUOTA_RATE Gauge "kafka_server_fetch_byte_rate" ["user" "client_id"]
+    FETCH_QUOTA_RATE Gauge "kafka.server:type=Fetch/byte-rate" ["user" "client-id"]
         "Fetched bytes per second.";
-    FETCH_QUOTA_THROTTLE Gauge "kafka_server_fetch_throttle_time" ["user" "client_id"]
+    FETCH_QUOTA_THROTTLE Gauge "kafka.server:type=Fetch/throttle-time" ["user" "client-id"]
         "Average throttle time in milliseconds because of consumer_byte_rate; NaN without throttling.";
-    REQUEST_QUOTA_RATE Gauge "kafka_server_request_request_time" ["user" "client_id"]
+    REQUEST_QUOTA_RATE Gauge "kafka.server:type=Request/request-time" ["user" "client-id"]
         "Time spent on requests, in percent of one thread.";
-    REQUEST_QUOTA_THROTTLE Gauge "kafka_server_request_throttle_time" ["user" "client_id"]
+    REQUEST_QUOTA_THROTTLE Gauge "kafka.server:type=Request/throttle-time" ["user" "client-id"]
         "Average throttle time in milliseconds because of request_percentage, or from the controller; NaN without throttling.";
-    EXEMPT_REQUEST_TIME Gauge "kafka_server_request_exempt_request_time" []
+    EXEMPT_REQUEST_TIME Gauge "kafka.server:type=Request/exempt-request-time" []
         "Time spent on the requests of other nodes, in percent of one thread. It is measured while any client quota is set.";
     THROTTLED_REQUESTS Counter "ottla_throttled_requests_total" ["request"]
         "Requests after which the client was throttled, because it exceeded a quota.";
@@ -402,62 +473,10 @@ families! {
         "Limit of open file descriptors.";
     PROCESS_START Gauge "process_start_time_seconds" []
         "Start time in seconds since 1970.";
+    SCRAPE_DURATION Gauge "jmx_scrape_duration_seconds" []
+        "Time that this scrape took to collect the metrics.";
+    SCRAPE_ERROR Gauge "jmx_scrape_error" []
+        "1 if this scrape lacks the metrics of groups, because a coordinator has not responded.";
     BUILD Gauge "ottla_build_info" ["version"]
         "Version of Ottla; always 1.";
-}
-
-#[cfg(test)]
-mod tests {
-    use std::collections::BTreeSet;
-    use std::path::PathBuf;
-
-    use super::*;
-
-    const BEGIN: &str = "<!-- metrics: begin -->\n";
-    const END: &str = "<!-- metrics: end -->";
-
-    fn table() -> String {
-        let mut table = "| name | labels | type | meaning |\n|-|-|-|-|\n".to_owned();
-        for family in ALL {
-            let labels: Vec<String> = family.labels.iter().map(|label| format!("`{label}`")).collect();
-            let kind = format!("{:?}", family.kind).to_lowercase();
-            table.push_str(&format!(
-                "| `{}` | {} | {kind} | {} |\n",
-                family.name,
-                labels.join(", "),
-                family.help
-            ));
-        }
-        table
-    }
-
-    #[test]
-    fn metrics_page_matches_the_table() {
-        let path = PathBuf::from(env!("CARGO_MANIFEST_DIR")).join("../../../docs/operating/metrics.md");
-        let page = std::fs::read_to_string(&path).expect("docs/operating/metrics.md exists");
-        let (head, rest) = page.split_once(BEGIN).expect("start marker");
-        let (old, tail) = rest.split_once(END).expect("end marker");
-        if std::env::var_os("OTTLA_WRITE_DOCS").is_some() {
-            std::fs::write(&path, format!("{head}{BEGIN}{}{END}{tail}", table()))
-                .expect("docs/operating/metrics.md is writable");
-        } else {
-            assert!(
-                old == table(),
-                "docs/operating/metrics.md is out of date: OTTLA_WRITE_DOCS=1 cargo test -p ottla-monitoring families"
-            );
-        }
-    }
-
-    #[test]
-    fn names_are_unique_and_have_help_texts() {
-        let names: BTreeSet<&str> = ALL.iter().map(|family| family.name).collect();
-        assert_eq!(names.len(), ALL.len());
-        for family in ALL {
-            assert!(
-                family.help.ends_with('.') && !family.help.contains('\\'),
-                "{}",
-                family.name
-            );
-        }
-    }
 }

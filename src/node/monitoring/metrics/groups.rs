@@ -7,12 +7,30 @@ use ottla_metadata::Image;
 use super::Page;
 use super::families::*;
 
-const CLASSIC_STATES: [&str; 5] = [
-    "PreparingRebalance",
-    "CompletingRebalance",
-    "Stable",
-    "Dead",
-    "Empty",
+/// The group protocols, with the family and the states of each.
+static PROTOCOLS: [(&str, &Family, &[&str]); 4] = [
+    (
+        "classic",
+        &CLASSIC_GROUPS,
+        &[
+            "Empty",
+            "Stable",
+            "Dead",
+            "PreparingRebalance",
+            "CompletingRebalance",
+        ],
+    ),
+    (
+        "consumer",
+        &CONSUMER_GROUPS,
+        &["Empty", "Stable", "Dead", "Assigning", "Reconciling"],
+    ),
+    ("share", &SHARE_GROUPS, &["Empty", "Stable", "Dead"]),
+    (
+        "streams",
+        &STREAMS_GROUPS,
+        &["Empty", "Stable", "Dead", "Assigning", "Reconciling", "NotReady"],
+    ),
 ];
 
 /// One committed offset.
@@ -24,21 +42,15 @@ struct Offset<'a> {
     lag: Option<i64>,
 }
 
-pub(super) fn write(page: &mut Page, node: &Node, coordinated: &Coordinated) {
+pub(super) fn write(page: &mut Page<'_>, node: &Node, coordinated: &Coordinated) {
     let groups = &coordinated.groups;
-    page.one(&GROUPS, groups.len() + coordinated.left_out);
+    states(page, coordinated);
+    page.one(&GROUP_METADATA_OFFSETS, coordinated.offset_count);
     page.one(&GROUPS_LEFT_OUT, coordinated.left_out);
     page.one(&OFFSET_COUNT, coordinated.offset_count);
     let mut partitions = page.family(&COORDINATOR_PARTITIONS);
     for state in ["active", "loading", "failed"] {
         partitions.with(&[state], coordinated.partitions.get(state).copied().unwrap_or(0));
-    }
-    let mut classic = page.family(&CLASSIC_GROUPS);
-    for state in CLASSIC_STATES {
-        classic.with(
-            &[state],
-            coordinated.classic_groups.get(state).copied().unwrap_or(0),
-        );
     }
     let mut members = page.family(&GROUP_MEMBERS);
     for group in groups {
@@ -67,6 +79,34 @@ pub(super) fn write(page: &mut Page, node: &Node, coordinated: &Coordinated) {
     for topic in topics() {
         let sum = topic.iter().map(|offset| offset.lag).sum();
         samples.with(&names(topic), or_nan(sum));
+    }
+}
+
+fn states(page: &mut Page<'_>, coordinated: &Coordinated) {
+    let count = |protocol: &str, state: Option<&str>| -> usize {
+        let selected = coordinated
+            .states
+            .iter()
+            .filter(|((own_protocol, own_state), _)| {
+                own_protocol.eq_ignore_ascii_case(protocol) && state.is_none_or(|state| state == *own_state)
+            });
+        selected.map(|(_, count)| count).sum()
+    };
+    for (protocol, family, states) in PROTOCOLS {
+        page.family(&GROUP_COUNT).with(&[protocol], count(protocol, None));
+        for state in states {
+            page.family(family).with(&[state], count(protocol, Some(state)));
+        }
+    }
+    for (family, state) in [
+        (&GROUPS, None),
+        (&EMPTY_GROUPS, Some("Empty")),
+        (&STABLE_GROUPS, Some("Stable")),
+        (&DEAD_GROUPS, Some("Dead")),
+        (&PREPARING_GROUPS, Some("PreparingRebalance")),
+        (&COMPLETING_GROUPS, Some("CompletingRebalance")),
+    ] {
+        page.one(family, count("classic", state));
     }
 }
 

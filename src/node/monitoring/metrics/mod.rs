@@ -1,4 +1,4 @@
-//! `/metrics`: metrics under the names that Apache Kafka's metrics have with the usual rules of the JMX exporter, so
+//! `/metrics`: Apache Kafka's metrics, under the names that the rules of the JMX exporter give them, so
 //! that existing dashboards and alerts continue to work. `docs/operating/metrics.md` contains the table.
 //!
 //! Nearly all values are calculated during the scrape, from offsets, logs and the cluster metadata. Request handling
@@ -7,35 +7,44 @@
 mod balancer;
 mod disks;
 mod endpoint;
+mod exporter;
 mod failures;
-pub mod families;
+mod families;
 mod groups;
-mod names;
 mod page;
 mod partitions;
 mod principals;
 mod process;
+mod queries;
+mod rates;
 mod remote;
 mod request_handler_idle;
+mod rule_sets;
 mod server;
 mod share_groups;
 mod sources;
+#[cfg(test)]
+mod tests;
 
 use std::sync::Arc;
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use ottla_api::Node;
 use ottla_api::groups::coordinated::{Coordinated, coordinated};
 use ottla_api::groups::group_lag;
 use ottla_config::MetricsAllowlist;
 use ottla_http::{BlockingPermits, Owner};
+use parking_lot::Mutex;
 use serde::Deserialize;
 
 pub use self::disks::Disks;
 pub use self::endpoint::Endpoint;
-use self::names::Names;
-pub use self::page::Page;
+use self::exporter::Names;
+use self::page::Page;
+pub use self::queries::{Catalog, QueryReport};
+use self::rates::Rates;
 pub use self::request_handler_idle::Idle;
+use self::rule_sets::RuleSets;
 pub use self::sources::Sources;
 
 /// Maximum wait for the group metrics. If a coordinator is blocked on disk I/O, the scrape omits them and still returns
@@ -56,7 +65,10 @@ pub(crate) struct Options {
 
 /// Collects the metrics of a node.
 pub(crate) struct Scraper {
-    sources: Arc<Sources>,
+    sources: Sources,
+    /// Locked only on blocking threads.
+    state: Mutex<(RuleSets, Rates)>,
+    started: Instant,
     permits: BlockingPermits,
     idle: Idle,
     disks: Disks,
@@ -70,36 +82,59 @@ impl Scraper {
             permits: BlockingPermits::new(SCRAPES_MAX),
             idle: Idle::watch(),
             disks: Disks::of(&sources.node.config),
-            sources: Arc::new(sources),
+            sources,
+            state: Mutex::default(),
+            started: Instant::now(),
         }
     }
 
-    /// Returns all metrics in the text format, or `None` if a part of the calculation panicked.
-    pub async fn scrape(&self, client: &Owner, options: Options) -> Option<String> {
+    /// Returns all metrics in the text format, or `None` if the rules cannot be loaded or a part of the calculation panicked.
+    pub async fn scrape(self: Arc<Self>, client: &Owner, options: Options) -> Option<String> {
         let permit = self.permits.acquire(client).await;
-        let (sources, idle_share) = (self.sources.clone(), self.idle.share());
+        let scrape_started = Instant::now();
         let (groups, spaces) = tokio::join!(groups_with_lag(&self.sources.node), self.disks.read(client));
-        let names = options
-            .names
-            .unwrap_or_else(|| Names::configured(&sources.node.config));
-        let mut page = Page::new(names, self.allowlist.clone());
         let page = permit.run(move || {
-            server::write(&mut page, &sources, idle_share);
-            failures::write(&mut page, &sources);
+            let (sources, node) = (&self.sources, &self.sources.node);
+            let (rule_sets, rates) = &mut *self.state.lock();
+            let exporter = rule_sets
+                .get(&node.config, options.names)
+                .inspect_err(log_invalid_rules)
+                .ok()?;
+            rates.start_scrape(self.started.elapsed());
+            let mut page = Page::new(exporter, rates);
+            self.idle.write(&mut page);
+            server::write(&mut page, sources);
+            failures::write(&mut page, sources);
             disks::write(&mut page, &spaces);
-            partitions::write(&mut page, &sources.node);
-            if let Some(groups) = &groups {
-                groups::write(&mut page, &sources.node, groups);
+            // Dashboards count the brokers by these metrics.
+            if node.config.is_broker {
+                partitions::write(&mut page, node);
+                if let Some(groups) = &groups {
+                    groups::write(&mut page, node, groups);
+                }
+                share_groups::write(&mut page, node);
+                remote::write(&mut page, node);
             }
-            share_groups::write(&mut page, &sources.node);
-            balancer::write(&mut page, &sources.node);
-            remote::write(&mut page, &sources.node);
-            principals::write(&mut page, &sources.node, options.client_ids);
-            process::write(&mut page, &sources.node);
-            page.into_text()
+            balancer::write(&mut page, node);
+            principals::write(&mut page, node, options.client_ids);
+            process::write(&mut page, node);
+            page.one(&families::SCRAPE_ERROR, u8::from(groups.is_none()));
+            page.one(&families::SCRAPE_DURATION, scrape_started.elapsed().as_secs_f64());
+            Some(page.into_text(&self.allowlist))
         });
-        page.await
+        page.await?
     }
+
+    /// Loads the rules before the first scrape, so that an error is logged at startup. Blocks.
+    fn load_rules(&self) {
+        if let Err(error) = self.state.lock().0.get(&self.sources.node.config, None) {
+            log_invalid_rules(&error);
+        }
+    }
+}
+
+fn log_invalid_rules(error: &anyhow::Error) {
+    tracing::error!(%error, "metrics are unavailable");
 }
 
 async fn groups_with_lag(node: &Node) -> Option<Coordinated> {

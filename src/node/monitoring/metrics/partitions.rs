@@ -1,15 +1,16 @@
 //! Metrics of the replicas on this node: sizes, offsets, ISR and traffic.
 
 use std::collections::BTreeMap;
-use std::fmt::Display;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
+use num_traits::AsPrimitive;
 use ottla_api::Node;
 use ottla_api::data::{Partition, TrafficCounts};
 use ottla_config::{Settings, keys};
 use ottla_metadata::Image;
 use ottla_metadata::image::Partition as State;
+use ottla_replica::purgatory::DelayedRequests;
 
 use super::Page;
 use super::families::*;
@@ -28,6 +29,7 @@ pub struct PartitionMetrics {
     pub log_end: i64,
     pub high_watermark: i64,
     pub last_stable: i64,
+    pub follower_lag: i64,
     pub min_isr: usize,
     /// State in the metadata, or `None` if the metadata no longer contains the partition.
     pub state: Option<Arc<State>>,
@@ -67,6 +69,7 @@ impl PartitionMetrics {
             log_end: log.log_end_offset(),
             high_watermark: log.high_watermark(),
             last_stable: log.last_stable_offset(),
+            follower_lag: partition.traffic().follower_lag(log.log_end_offset()),
             min_isr: usize::try_from(log.config().min_insync_replicas).unwrap_or(0),
             state: state.cloned(),
             traffic: partition.traffic_counts(),
@@ -82,8 +85,7 @@ impl PartitionMetrics {
     }
 
     fn is_under_replicated(&self) -> bool {
-        let adding = self.state.as_ref().map_or(0, |state| state.adding.len());
-        self.isr() + adding < self.replicas()
+        self.state.as_deref().is_some_and(is_under_replicated)
     }
 
     /// Returns the required number of in-sync replicas. If `min.insync.replicas` exceeds the number of replicas, all of
@@ -91,14 +93,9 @@ impl PartitionMetrics {
     fn required_in_sync(&self) -> usize {
         self.min_isr.min(self.replicas())
     }
-
-    fn is_preferred(&self) -> bool {
-        let state = self.state.as_ref();
-        state.is_some_and(|state| state.replicas.first() == Some(&state.leader))
-    }
 }
 
-pub(super) fn write(page: &mut Page, node: &Node) {
+pub(super) fn write(page: &mut Page<'_>, node: &Node) {
     let (partitions, deleted) = PartitionMetrics::of_all(node);
     traffic(page, &partitions, deleted);
     counts(page, node, &partitions);
@@ -108,15 +105,17 @@ pub(super) fn write(page: &mut Page, node: &Node) {
     page.one(&FOLLOWER_THROTTLED_RATE, fetched);
     let rows: Vec<(String, PartitionMetrics)> = partitions
         .into_iter()
-        .map(|row| (LOG_SIZE.labels(&[&row.topic, &row.index.to_string()]), row))
+        .map(|row| (row.index.to_string(), row))
         .collect();
     replicas(page, &rows);
     led(page, &rows);
+    followers(page, &rows);
+    purgatories(page, node);
     topics(page, &node.image.load(), node.config.node_id);
 }
 
 /// Writes the metrics of the producer states. Omits replicas whose append lock is held for long, as on a stalled disk.
-fn producers(page: &mut Page, node: &Node) {
+fn producers(page: &mut Page<'_>, node: &Node) {
     const LATE_MARGIN_MS: i64 = 300_000;
     const LOCK_WAITS_MAX: Duration = Duration::from_millis(200);
     let timeout_ms = i64::from(node.config.get(keys::TRANSACTION_MAX_TIMEOUT_MS));
@@ -136,7 +135,7 @@ fn producers(page: &mut Page, node: &Node) {
 }
 
 /// Writes the traffic of each topic and the total. The total does not decrease when a topic is deleted.
-fn traffic(page: &mut Page, partitions: &[PartitionMetrics], deleted: TrafficCounts) {
+fn traffic(page: &mut Page<'_>, partitions: &[PartitionMetrics], deleted: TrafficCounts) {
     let mut all = deleted;
     let mut topics: BTreeMap<&str, TrafficCounts> = BTreeMap::new();
     for partition in partitions {
@@ -153,10 +152,12 @@ fn traffic(page: &mut Page, partitions: &[PartitionMetrics], deleted: TrafficCou
         (&FETCH_REQUESTS, |counts| counts.fetch_requests),
         (&FETCH_FAILURES, |counts| counts.failed_fetch_requests),
     ];
+    // Kafka creates the meter of a topic at its first event.
+    let count_min = u64::from(page.has_rule_file());
     for (family, count) in families {
         let mut samples = page.family(family);
-        samples.add("", count(&all));
-        for (topic, counts) in &topics {
+        samples.with(&[], count(&all));
+        for (topic, counts) in topics.iter().filter(|(_, counts)| count(counts) >= count_min) {
             samples.with(&[topic], count(counts));
         }
     }
@@ -165,7 +166,7 @@ fn traffic(page: &mut Page, partitions: &[PartitionMetrics], deleted: TrafficCou
 }
 
 /// Writes the metrics of Kafka's ReplicaManager.
-fn counts(page: &mut Page, node: &Node, partitions: &[PartitionMetrics]) {
+fn counts(page: &mut Page<'_>, node: &Node, partitions: &[PartitionMetrics]) {
     let led = || partitions.iter().filter(|partition| partition.is_leader);
     let image = node.image.load();
     let placed = image.topics.iter().flat_map(|topic| topic.partitions.values());
@@ -201,28 +202,29 @@ fn counts(page: &mut Page, node: &Node, partitions: &[PartitionMetrics]) {
     page.one(&ISR_FAILURES, isr.failed());
 }
 
+/// A replica, and its partition index as a label.
 type Row = (String, PartitionMetrics);
 
-fn each<'a, V: Display>(
-    page: &mut Page,
+fn each<'a, V: AsPrimitive<f64>>(
+    page: &mut Page<'_>,
     family: &'static Family,
     rows: impl Iterator<Item = &'a Row>,
     value: impl Fn(&PartitionMetrics) -> V,
 ) {
     let mut samples = page.family(family);
-    for (labels, row) in rows {
-        samples.add(labels, value(row));
+    for (index, row) in rows {
+        samples.with(&[&row.topic, index], value(row));
     }
 }
 
-fn replicas(page: &mut Page, rows: &[Row]) {
+fn replicas(page: &mut Page<'_>, rows: &[Row]) {
     each(page, &LOG_SIZE, rows.iter(), |row| row.size_bytes);
     each(page, &LOG_START, rows.iter(), |row| row.log_start);
     each(page, &LOG_END, rows.iter(), |row| row.log_end);
     each(page, &LOG_SEGMENTS, rows.iter(), |row| row.segments);
 }
 
-fn led(page: &mut Page, rows: &[Row]) {
+fn led(page: &mut Page<'_>, rows: &[Row]) {
     let led = || rows.iter().filter(|(_, row)| row.is_leader);
     each(page, &REPLICAS_COUNT, led(), PartitionMetrics::replicas);
     each(page, &ISR_COUNT, led(), PartitionMetrics::isr);
@@ -240,24 +242,77 @@ fn led(page: &mut Page, rows: &[Row]) {
     });
     each(page, &TOPIC_CURRENT, led(), |row| row.high_watermark);
     each(page, &TOPIC_OLDEST, led(), |row| row.log_start);
-    each(page, &TOPIC_LEADER, led(), |row| {
-        row.state.as_ref().map_or(-1, |state| state.leader)
-    });
-    each(page, &TOPIC_PREFERRED, led(), |row| u8::from(row.is_preferred()));
-    each(page, &TOPIC_REPLICAS, led(), PartitionMetrics::replicas);
-    each(page, &TOPIC_ISR, led(), PartitionMetrics::isr);
-    each(page, &TOPIC_UNDER_REPLICATED, led(), |row| {
-        u8::from(row.is_under_replicated())
-    });
 }
 
-/// Each topic is reported by exactly one node, so that the sum over all nodes is correct.
-fn topics(page: &mut Page, image: &Image, node_id: i32) {
-    let mut samples = page.family(&TOPIC_PARTITIONS);
-    for topic in image.topics.iter() {
-        let first = topic.partitions.values().next();
-        if first.is_some_and(|state| state.leader == node_id) {
-            samples.with(&[&topic.name], topic.partitions.len());
+fn followers(page: &mut Page<'_>, rows: &[Row]) {
+    let (mut samples, mut lag_max) = (page.family(&FOLLOWER_LAG), 0);
+    for (index, row) in rows.iter().filter(|(_, row)| !row.is_leader && !row.is_offline) {
+        if let Some(state) = row.state.as_ref().filter(|state| state.has_leader()) {
+            samples.with(
+                &[
+                    &format!("ReplicaFetcherThread-0-{}", state.leader),
+                    &row.topic,
+                    index,
+                ],
+                row.follower_lag,
+            );
+            lag_max = lag_max.max(row.follower_lag);
         }
     }
+    page.one(&FOLLOWER_LAG_MAX, lag_max);
+}
+
+fn purgatories(page: &mut Page<'_>, node: &Node) {
+    let mut delayed = DelayedRequests::default();
+    node.replicas
+        .all()
+        .iter()
+        .for_each(|partition| partition.count_delayed(&mut delayed));
+    for family in [&DELAYED_REQUESTS, &PURGATORY_SIZE] {
+        let mut samples = page.family(family);
+        samples.with(&["Produce"], delayed.writes);
+        samples.with(&["Fetch"], delayed.fetches());
+    }
+}
+
+/// Writes the metadata of kafka-exporter. Exactly one node reports a partition, so that the sum over all nodes is correct: its leader,
+/// or else the active broker with the lowest id.
+fn topics(page: &mut Page<'_>, image: &Image, node_id: i32) {
+    let lowest_id = image
+        .brokers
+        .values()
+        .filter(|broker| broker.is_active())
+        .map(|broker| broker.id)
+        .min();
+    let is_reported =
+        |state: &State| state.leader == node_id || (!state.has_leader() && lowest_id == Some(node_id));
+    let (mut samples, mut reported) = (page.family(&TOPIC_PARTITIONS), Vec::new());
+    for topic in image.topics.iter() {
+        for (index, state) in topic.partitions.iter().filter(|(_, state)| is_reported(state)) {
+            if *index == 0 {
+                samples.with(&[&topic.name], topic.partitions.len());
+            }
+            reported.push((&topic.name, index.to_string(), state));
+        }
+    }
+    type Value = fn(&State) -> f64;
+    let families: [(&'static Family, Value); 5] = [
+        (&TOPIC_LEADER, |state| state.leader.into()),
+        (&TOPIC_PREFERRED, |state| {
+            (state.replicas.first() == Some(&state.leader)).into()
+        }),
+        (&TOPIC_REPLICAS, |state| state.replicas.len() as f64),
+        (&TOPIC_ISR, |state| state.isr.len() as f64),
+        (&TOPIC_UNDER_REPLICATED, |state| is_under_replicated(state).into()),
+    ];
+    for (family, value) in families {
+        let mut samples = page.family(family);
+        for (topic, index, state) in &reported {
+            samples.with(&[topic, index], value(state));
+        }
+    }
+}
+
+fn is_under_replicated(state: &State) -> bool {
+    state.isr.len() + state.adding.len() < state.replicas.len()
 }

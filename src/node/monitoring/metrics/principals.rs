@@ -6,7 +6,7 @@ use ottla_api::Node;
 use super::Page;
 use super::families::*;
 
-pub(super) fn write(page: &mut Page, node: &Node, has_client_ids: bool) {
+pub(super) fn write(page: &mut Page<'_>, node: &Node, has_client_ids: bool) {
     let principals = node.activity.usage();
     let mut rows: Vec<(Vec<&str>, &Usage)> = Vec::new();
     for (principal, usage) in &principals {

@@ -9,7 +9,7 @@ use ottla_api::Node;
 use super::Page;
 use super::families::*;
 
-pub(super) fn write(page: &mut Page, node: &Node) {
+pub(super) fn write(page: &mut Page<'_>, node: &Node) {
     if let Ok(usage) = getrusage(UsageWho::RUSAGE_SELF) {
         let taken = usage.user_time() + usage.system_time();
         page.one(&PROCESS_CPU, taken.num_microseconds() as f64 / 1e6);

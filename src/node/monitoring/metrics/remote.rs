@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 
 use ottla_api::Node;
 use ottla_api::data::RemoteStats;
+use ottla_config::{Settings as _, keys};
 
 use super::Page;
 use super::families::*;
@@ -31,7 +32,7 @@ static COLUMNS: &[Column] = &[
     }),
 ];
 
-pub(super) fn write(page: &mut Page, node: &Node) {
+pub(super) fn write(page: &mut Page<'_>, node: &Node) {
     let mut topics = BTreeMap::<_, Vec<_>>::new();
     for partition in node.replicas.all() {
         if let Some(stats) = partition.remote_stats() {
@@ -41,8 +42,12 @@ pub(super) fn write(page: &mut Page, node: &Node) {
                 .push(stats);
         }
     }
+    let has_totals = page.has_rule_file() && node.config.get(keys::REMOTE_LOG_STORAGE_SYSTEM_ENABLE);
     for (family, value) in COLUMNS {
         let mut samples = page.family(family);
+        if has_totals {
+            samples.with(&[], topics.values().flatten().map(value).sum::<u64>());
+        }
         for (topic, partitions) in &topics {
             samples.with(&[topic], partitions.iter().map(value).sum::<u64>());
         }

@@ -1,59 +1,65 @@
-//! Idle share of the threads that handle requests. Kafka has separate network and request threads, with a metric for
+//! Idle time of the threads that handle requests. Kafka has separate network and request threads, with a metric for
 //! each; here the same threads do both.
 
 use std::time::{Duration, Instant};
 
 use parking_lot::Mutex;
-use tokio::runtime::Handle;
+use tokio::runtime::{Handle, RuntimeMetrics};
 
-/// Minimum measurement time. Over a shorter time, the value has little meaning.
+use super::Page;
+use super::families::{HANDLER_IDLE, NETWORK_IDLE};
+
+/// Minimum measurement time. Over a shorter time, the share has little meaning.
 const WINDOW: Duration = Duration::from_secs(10);
 
-pub struct Idle(Mutex<Reading>);
+pub struct Idle {
+    runtime: RuntimeMetrics,
+    readings: Mutex<Readings>,
+}
 
-struct Reading {
+struct Readings {
     at: Instant,
     busy: Duration,
-    /// Result of the last measurement.
-    share: Option<f64>,
+    /// Idle time of an average thread since the start. It never decreases.
+    idle: Duration,
+    /// Time and `idle` at the start of the previous and of the current window.
+    windows: [(Instant, Duration); 2],
 }
 
 impl Idle {
-    /// Starts the measurement. This function and [`Self::share`] must be called on the runtime that is measured.
+    /// Starts to measure the current runtime.
     pub fn watch() -> Self {
-        Self(Mutex::new(Reading {
-            at: Instant::now(),
-            busy: busy_time().0,
-            share: None,
-        }))
+        let (runtime, at, idle) = (Handle::current().metrics(), Instant::now(), Duration::ZERO);
+        let readings = Mutex::new(Readings {
+            at,
+            busy: busy_time(&runtime),
+            idle,
+            windows: [(at, idle); 2],
+        });
+        Self { runtime, readings }
     }
 
-    /// Returns the idle share since the last measurement, from 0 to 1.
-    pub fn share(&self) -> f64 {
-        let mut last = self.0.lock();
-        let elapsed = last.at.elapsed();
-        if let Some(share) = last.share.filter(|_| elapsed < WINDOW) {
-            return share;
+    pub(super) fn write(&self, page: &mut Page<'_>) {
+        let last = &mut *self.readings.lock();
+        let (now, busy) = (Instant::now(), busy_time(&self.runtime));
+        last.idle += (now - last.at).saturating_sub(busy.saturating_sub(last.busy));
+        (last.at, last.busy) = (now, busy);
+        if now - last.windows[1].0 >= WINDOW {
+            last.windows = [last.windows[1], (now, last.idle)];
         }
-        let (busy, threads) = busy_time();
-        let possible = elapsed.as_secs_f64() * threads as f64;
-        let taken = busy.saturating_sub(last.busy).as_secs_f64();
-        let share = (1.0 - taken / possible.max(1e-9)).clamp(0.0, 1.0);
-        if elapsed >= WINDOW {
-            *last = Reading {
-                at: Instant::now(),
-                busy,
-                share: Some(share),
-            };
-        }
-        share
+        let (since, idle_before) = last.windows[0];
+        page.one(
+            &NETWORK_IDLE,
+            last.idle
+                .saturating_sub(idle_before)
+                .div_duration_f64(now - since),
+        );
+        page.one(&HANDLER_IDLE, last.idle.as_nanos());
     }
 }
 
-/// Returns the total busy time of all threads, and the number of threads.
-fn busy_time() -> (Duration, usize) {
-    let metrics = Handle::current().metrics();
-    let threads = metrics.num_workers();
-    let busy = (0..threads).map(|thread| metrics.worker_total_busy_duration(thread));
-    (busy.sum(), threads)
+/// Returns the busy time of an average thread.
+fn busy_time(runtime: &RuntimeMetrics) -> Duration {
+    let busy = (0..runtime.num_workers()).map(|thread| runtime.worker_total_busy_duration(thread));
+    busy.sum::<Duration>() / runtime.num_workers() as u32
 }

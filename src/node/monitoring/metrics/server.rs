@@ -1,61 +1,120 @@
 //! Metrics of the node: requests, connections, threads, log directories, log cleaner, and the controller's view of the
 //! cluster.
 
+use std::sync::atomic::Ordering;
+use std::time::Duration;
+
 use ottla_api::Node;
 use ottla_api::request_metrics::Quantity;
 use ottla_metadata::image::topics::NO_LEADER;
 use ottla_replica::log_cleaner::CleanerStats;
 
-use super::Page;
 use super::families::*;
+use super::page::{PERCENTILES, Page};
 use super::sources::Sources;
 
-/// Quantiles of the JMX exporter, with the same labels.
-const QUANTILES: [(f64, &str); 6] = [
-    (0.50, "0.50"),
-    (0.75, "0.75"),
-    (0.95, "0.95"),
-    (0.98, "0.98"),
-    (0.99, "0.99"),
-    (0.999, "0.999"),
-];
+/// Kafka's averages and maxima cover two samples of 30 seconds.
+const LOAD_WINDOW: Duration = Duration::from_secs(60);
 
 const RUNNING: u8 = 3;
 const PENDING_CONTROLLED_SHUTDOWN: u8 = 6;
 
-pub(super) fn write(page: &mut Page, sources: &Sources, idle_share: f64) {
+pub(super) fn write(page: &mut Page<'_>, sources: &Sources) {
     let node = &sources.node;
     requests(page, node);
-    for family in [
-        &NETWORK_IDLE,
-        &HANDLER_IDLE,
-        &NETWORK_IDLE_STRIMZI,
-        &HANDLER_IDLE_STRIMZI,
-    ] {
-        page.one(family, idle_share);
-    }
-    let open = (sources.connections)();
-    let mut connections = page.family(&CONNECTIONS);
     for listener in &node.config.listeners.all {
-        let open = open.iter().find(|(name, _)| *name == listener.name);
-        connections.with(&[&listener.name], open.map_or(0, |(_, open)| *open));
+        let stats = sources.connections.stats(listener);
+        for (family, value) in [
+            (&CONNECTIONS, stats.open),
+            (&CREATED_CONNECTIONS, stats.accepted),
+            (&CLOSED_CONNECTIONS, stats.accepted.saturating_sub(stats.open)),
+        ] {
+            page.family(family).with(&[&listener.name], value);
+        }
     }
     raft(page, node);
     cluster(page, node);
     if node.config.is_controller {
         controller(page, node);
+        metadata(
+            page,
+            node,
+            [
+                &APPLIED_OFFSET,
+                &APPLIED_TIMESTAMP,
+                &APPLIED_LAG,
+                &METADATA_ERRORS,
+            ],
+        );
     }
-    let dirs = node.replicas.log_dirs().dirs();
-    page.one(&OFFLINE_DIRS, dirs.iter().filter(|dir| dir.is_offline()).count());
+    if node.config.is_broker {
+        broker(page, node);
+        metadata(
+            page,
+            node,
+            [
+                &BROKER_APPLIED_OFFSET,
+                &BROKER_APPLIED_TIMESTAMP,
+                &BROKER_APPLIED_LAG,
+                &BROKER_METADATA_ERRORS,
+            ],
+        );
+    }
+
     repairs(page, node);
     if let Some(cleaner) = &sources.cleaner {
         self::cleaner(page, &cleaner());
     }
-    page.family(&CLUSTER_ID).with(&[&node.cluster_id], 1);
+    page.text(&CLUSTER_ID, &node.cluster_id);
     page.family(&BUILD).with(&[env!("CARGO_PKG_VERSION")], 1);
 }
 
-fn repairs(page: &mut Page, node: &Node) {
+fn broker(page: &mut Page<'_>, node: &Node) {
+    let dirs = node.replicas.log_dirs().dirs();
+    page.one(&OFFLINE_DIRS, dirs.iter().filter(|dir| dir.is_offline()).count());
+    for dir in dirs {
+        page.family(&DIR_OFFLINE)
+            .with(&[&dir.path().to_string_lossy()], u8::from(dir.is_offline()));
+    }
+    let sessions = node.fetch.session_stats();
+    page.one(&FETCH_SESSIONS, sessions.sessions);
+    page.one(&FETCH_SESSION_PARTITIONS, sessions.partitions);
+    page.one(&FETCH_SESSION_EVICTIONS, sessions.evictions);
+    page.one(
+        &FAILED_VERIFICATIONS,
+        node.meters.events.failed_verifications.load(Ordering::Relaxed),
+    );
+    for (average, max, times) in [
+        (
+            &GROUP_LOAD_AVG,
+            &GROUP_LOAD_MAX,
+            node.groups.load_times(LOAD_WINDOW),
+        ),
+        (
+            &TRANSACTION_LOAD_AVG,
+            &TRANSACTION_LOAD_MAX,
+            node.transactions.load_times(LOAD_WINDOW),
+        ),
+    ] {
+        let times_ms = || times.iter().map(|time| time.as_secs_f64() * 1000.0);
+        page.one(average, times_ms().sum::<f64>() / times.len() as f64);
+        page.one(max, times_ms().fold(f64::NAN, f64::max));
+    }
+}
+
+/// Writes the progress in the metadata log. Brokers and controllers have different names for it.
+fn metadata(page: &mut Page<'_>, node: &Node, [offset, timestamp, lag, errors]: [&'static Family; 4]) {
+    let metrics = node.controller.quorum().metrics;
+    let applied_ms = metrics.applied_timestamp_ms;
+    page.one(offset, node.image.load().offset);
+    page.one(timestamp, applied_ms);
+    // The timestamp is unknown until the first commit after a start.
+    let lag_ms = (applied_ms > 0).then(|| node.clock.now_ms().saturating_sub(applied_ms));
+    page.one(lag, lag_ms.map_or(f64::NAN, |lag_ms| lag_ms as f64));
+    page.one(errors, metrics.errors);
+}
+
+fn repairs(page: &mut Page<'_>, node: &Node) {
     let logs = node.replicas.log_dirs().logs();
     let damaged = logs.iter().filter(|log| log.first_damaged_offset().is_some());
     page.one(&DAMAGED_REPLICAS, damaged.count());
@@ -82,7 +141,7 @@ fn repairs(page: &mut Page, node: &Node) {
     }
 }
 
-fn requests(page: &mut Page, node: &Node) {
+fn requests(page: &mut Page<'_>, node: &Node) {
     let counts = node.meters.counts();
     let mut samples = page.family(&REQUESTS);
     for count in &counts {
@@ -97,24 +156,24 @@ fn requests(page: &mut Page, node: &Node) {
         let mut samples = page.family(family);
         for (request, values) in node
             .meters
-            .quantiles(quantity, &QUANTILES.map(|(share, _)| share))
+            .distributions(quantity, &PERCENTILES.map(|(share, _)| share))
         {
-            for ((_, quantile), value) in QUANTILES.iter().zip(values) {
-                samples.with(&[request, quantile], value / divisor);
-            }
             let all = counts.iter().filter(|count| count.request == request);
-            samples.count(&family.labels(&[request]), all.map(|count| count.count).sum());
+            samples.histogram(&[request], all.map(|count| count.count).sum(), &values, divisor);
         }
     }
 }
 
-fn raft(page: &mut Page, node: &Node) {
+fn raft(page: &mut Page<'_>, node: &Node) {
     let quorum = node.controller.quorum();
     page.one(&RAFT_LEADER, quorum.leader_id);
     page.one(&RAFT_EPOCH, quorum.leader_epoch);
     page.one(&RAFT_HIGH_WATERMARK, quorum.high_watermark);
     page.one(&RAFT_LOG_END, quorum.log_end_offset);
-    page.family(&RAFT_STATE).with(&[quorum.state], 1);
+    page.text(&RAFT_STATE, quorum.state);
+    page.one(&CONTROLLER_ID, quorum.leader_id);
+    let stored_voters = Some(node.image.load().voters.len()).filter(|count| *count > 0);
+    page.one(&RAFT_VOTERS, stored_voters.unwrap_or(node.config.voters.len()));
     page.one(&RAFT_VOTE, quorum.voted_id);
     let metrics = quorum.metrics;
     page.one(&RAFT_APPENDS, metrics.appended_records_per_second);
@@ -127,7 +186,7 @@ fn raft(page: &mut Page, node: &Node) {
 }
 
 /// Writes the cluster metrics that are available on every node.
-fn cluster(page: &mut Page, node: &Node) {
+fn cluster(page: &mut Page<'_>, node: &Node) {
     let (image, id) = (node.image.load(), node.config.node_id);
     page.one(
         &BROKERS,
@@ -146,19 +205,13 @@ fn cluster(page: &mut Page, node: &Node) {
     }
 }
 
-fn controller(page: &mut Page, node: &Node) {
+fn controller(page: &mut Page<'_>, node: &Node) {
     let (image, id) = (node.image.load(), node.config.node_id);
     let partitions = || image.topics.iter().flat_map(|topic| topic.partitions.values());
     let quorum = node.controller.quorum();
     page.one(&ACTIVE_CONTROLLERS, u8::from(quorum.leader_id == id));
     page.one(&COMMITTED_OFFSET, image.offset.max(quorum.high_watermark - 1));
-    page.one(&APPLIED_OFFSET, image.offset);
-    page.one(&METADATA_ERRORS, quorum.metrics.errors);
-    let applied_ms = quorum.metrics.applied_timestamp_ms;
-    page.one(&APPLIED_TIMESTAMP, applied_ms);
-    // The timestamp is unknown until the first commit after a start.
-    let lag_ms = (applied_ms > 0).then(|| node.clock.now_ms().saturating_sub(applied_ms));
-    page.one(&APPLIED_LAG, lag_ms.map_or(f64::NAN, |lag_ms| lag_ms as f64));
+
     let leaderless = partitions().filter(|state| state.leader == NO_LEADER);
     page.one(&OFFLINE_PARTITIONS, leaderless.count());
     let elsewhere = partitions().filter(|state| state.replicas.first() != Some(&state.leader));
@@ -171,7 +224,7 @@ fn controller(page: &mut Page, node: &Node) {
     page.one(&UNCLEAN_ELECTIONS, node.unclean_elections.count());
 }
 
-fn cleaner(page: &mut Page, cleaner: &CleanerStats) {
+fn cleaner(page: &mut Page<'_>, cleaner: &CleanerStats) {
     page.one(&CLEANER_DIRTY, cleaner.max_dirty_percent);
     let mut partitions = page.family(&CLEANER_UNCLEANABLE);
     for dir in &cleaner.uncleanable {

@@ -6,7 +6,7 @@ use ottla_replica::share::Acknowledgement;
 use super::Page;
 use super::families::*;
 
-pub(super) fn write(page: &mut Page, node: &Node) {
+pub(super) fn write(page: &mut Page<'_>, node: &Node) {
     let mut samples = page.family(&ACKNOWLEDGEMENTS);
     for (name, acknowledgement) in [
         ("Accept", Acknowledgement::Accept),

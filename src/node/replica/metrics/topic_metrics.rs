@@ -109,6 +109,14 @@ impl TrafficCounters {
         led.since_offset = None;
     }
 
+    /// Returns the number of offsets by which a follower with this log end offset was behind its leader at its last append.
+    pub fn follower_lag(&self, log_end: i64) -> i64 {
+        self.leader_end
+            .load(Ordering::Relaxed)
+            .saturating_sub(log_end)
+            .max(0)
+    }
+
     /// Forgets the offsets of the previous leader.
     pub(crate) fn follow(&self) {
         self.leader_end.store(UNKNOWN_OFFSET, Ordering::Relaxed);

@@ -33,7 +33,7 @@ use tokio::time::Instant;
 
 use self::group_commit::{GroupCommit, Syncers};
 use self::isr::{Isr, LeaderEnd};
-use self::purgatory::{Change, Purgatory, Registration, WaitingReader};
+use self::purgatory::{Change, DelayedRequests, Purgatory, Registration, WaitingReader};
 use self::role::{Leadership, Role, check_epoch};
 use crate::error::ReplicaError;
 use crate::log_dirs::dir_io::{DirIo, Queued, QueuedJobs, SubmittedJob};
@@ -127,6 +127,11 @@ impl Partition {
 
     pub fn log(&self) -> Arc<Log> {
         self.log.load_full()
+    }
+
+    /// Adds the requests that wait for this partition.
+    pub fn count_delayed(&self, delayed: &mut DelayedRequests) {
+        delayed.add(&self.waiters);
     }
 
     /// Returns the traffic counters.

@@ -260,6 +260,40 @@ impl Purgatory {
     }
 }
 
+/// The requests that wait for a set of partitions, for the metrics.
+#[derive(Default)]
+pub struct DelayedRequests {
+    /// Writes that wait for replicas. A write waits for one partition at a time.
+    pub writes: usize,
+    /// Addresses of the readers.
+    readers: HashSet<usize>,
+}
+
+impl DelayedRequests {
+    pub(super) fn add(&mut self, purgatory: &Purgatory) {
+        for waiter in purgatory.list.lock().iter() {
+            match waiter {
+                Waiter::Any(_) => {}
+                Waiter::Commit(..) => self.writes += 1,
+                Waiter::Reader(reader) => self.add_reader(reader),
+                Waiter::Watcher(watcher, _) => {
+                    if let Some(reader) = watcher.reader.lock().upgrade() {
+                        self.add_reader(&reader);
+                    }
+                }
+            }
+        }
+    }
+
+    fn add_reader(&mut self, reader: &Arc<WaitingReader>) {
+        self.readers.insert(Arc::as_ptr(reader).addr());
+    }
+
+    pub fn fetches(&self) -> usize {
+        self.readers.len()
+    }
+}
+
 /// Registration of a waiter with a partition. Dropping it removes the waiter.
 #[derive(Debug)]
 pub struct Registration {

@@ -1,0 +1,138 @@
+//! JMX options in the environment of Apache Kafka. The `-javaagent` of Prometheus' JMX exporter configures the metrics (decision 47).
+
+use std::collections::BTreeMap;
+
+use super::broker::{OriginalValue, ValueLocation, insert};
+use super::keys;
+use super::providers::Environment;
+
+/// Variables whose options reach the JVM of a broker.
+const OPTION_VARIABLES: [&str; 6] = [
+    "KAFKA_OPTS",
+    "KAFKA_JMX_OPTS",
+    "KAFKA_JVM_PERFORMANCE_OPTS",
+    "KAFKA_HEAP_OPTS",
+    "EXTRA_ARGS",
+    "JAVA_TOOL_OPTIONS",
+];
+
+/// The option `-javaagent:JAR=[HOST:]PORT:FILE`.
+struct Exporter<'a> {
+    jar: &'a str,
+    address: String,
+    file: &'a str,
+}
+
+impl<'a> Exporter<'a> {
+    /// Recognizes the exporter by its arguments, because its jar is often renamed.
+    fn parse(agent: &'a str) -> Option<Self> {
+        let (jar, arguments) = agent.split_once('=')?;
+        let (address, file) = arguments.rsplit_once(':')?;
+        let (host, port) = address.rsplit_once(':').unwrap_or(("", address));
+        let address = format!("{host}:{}", port.parse::<u16>().ok()?);
+        (!host.contains(['=', '/', ','])).then_some(Self { jar, address, file })
+    }
+
+    /// Returns whether the version is before 1.0, according to the file names in the jar, or else to the name of the jar.
+    fn is_version_0(&self) -> bool {
+        const PACKAGE_OF_VERSION_1: &str = "io/prometheus/metrics/";
+        match std::fs::read(self.jar) {
+            Ok(jar) => !String::from_utf8_lossy(&jar).contains(PACKAGE_OF_VERSION_1),
+            Err(_) => self
+                .jar
+                .rsplit('/')
+                .next()
+                .is_some_and(|name| name.contains("-0.")),
+        }
+    }
+}
+
+/// Returns the values of all `-javaagent` options, with their variables.
+fn agents(environment: Environment<'_>) -> Vec<(&'static str, String)> {
+    let mut agents = Vec::new();
+    for variable in OPTION_VARIABLES {
+        let options = environment(variable).unwrap_or_default();
+        let values = options
+            .split_whitespace()
+            .filter_map(|option| option.strip_prefix("-javaagent:"));
+        agents.extend(values.map(|agent| (variable, agent.to_owned())));
+    }
+    agents
+}
+
+/// Adds the address, the file and the version of the exporter, unless these keys are set.
+pub(super) fn add_defaults(originals: &mut BTreeMap<String, OriginalValue>, environment: Environment<'_>) {
+    let agents = agents(environment);
+    let Some(exporter) = agents.iter().find_map(|(_, agent)| Exporter::parse(agent)) else {
+        return;
+    };
+    let version = if exporter.is_version_0() { "0" } else { "1" };
+    for (key, value) in [
+        (keys::OTTLA_METRICS_LISTENERS.name(), exporter.address.as_str()),
+        (keys::OTTLA_METRICS_EXPORTER_FILE.name(), exporter.file),
+        (keys::OTTLA_METRICS_EXPORTER_VERSION.name(), version),
+    ] {
+        if !originals.contains_key(key) {
+            insert(originals, key, value, ValueLocation::BuiltIn);
+        }
+    }
+}
+
+/// Returns a warning for each JMX port, and for each agent other than the exporter.
+pub(super) fn warnings(environment: Environment<'_>) -> Vec<String> {
+    let others = agents(environment)
+        .into_iter()
+        .filter(|(_, agent)| Exporter::parse(agent).is_none());
+    // The arguments of an agent may contain a password.
+    let others = others.map(|(variable, agent)| {
+        format!(
+            "{variable}: -javaagent:{}",
+            agent.split('=').next().unwrap_or_default()
+        )
+    });
+    let ports = ["JMX_PORT", "KAFKA_JMX_PORT"]
+        .into_iter()
+        .filter(|name| environment(name).is_some_and(|port| !port.is_empty()));
+    let listeners = keys::OTTLA_METRICS_LISTENERS;
+    ports
+        .map(str::to_owned)
+        .chain(others)
+        .map(|option| {
+            format!(
+                "{option} has no effect without a JVM; {listeners}=host:port serves metrics for Prometheus"
+            )
+        })
+        .collect()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_the_exporter_configures_the_metrics() {
+        for (agents, settings, warning_count) in [
+            ("/none/agent-0.20.0.jar=7071:/k.yml", "/k.yml 0 :7071", 0),
+            (
+                "/none-0.1/agent-1.0.1.jar=[::1]:7071:k.yml",
+                "k.yml 1 [::1]:7071",
+                0,
+            ),
+            (
+                "/none/jolokia.jar=port=8778 -javaagent:/none/e.jar=host:1:k.yml",
+                "k.yml 1 host:1",
+                1,
+            ),
+            ("/none/other.jar=url=http://host:80:secret", "", 1),
+        ] {
+            let environment =
+                |name: &str| (name == "EXTRA_ARGS").then(|| format!("-Xmx1g -javaagent:{agents}"));
+            let mut originals = BTreeMap::new();
+            add_defaults(&mut originals, &environment);
+            let values: Vec<_> = originals.into_values().map(|original| original.value).collect();
+            assert_eq!(values.join(" "), settings);
+            assert_eq!(warnings(&environment).len(), warning_count);
+            assert!(!warnings(&environment).concat().contains("secret"));
+        }
+    }
+}

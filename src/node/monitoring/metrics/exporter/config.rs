@@ -1,0 +1,168 @@
+//! The configuration file of the JMX exporter. Unknown keys are ignored, as they are by the exporter.
+
+use std::collections::BTreeMap;
+
+use anyhow::{Result, ensure};
+use ottla_pattern::{JavaPattern, Limits, MissingGroup, Template};
+use serde::Deserialize;
+use serde::de::IgnoredAny;
+use serde_saphyr::{DuplicateKeyPolicy, Options};
+
+use super::object_name::{ObjectName, ObjectNamePattern};
+
+type Attributes = BTreeMap<ObjectNamePattern, Vec<String>>;
+
+#[derive(Default, Deserialize)]
+#[serde(default, rename_all = "camelCase")]
+pub struct Config {
+    pub lowercase_output_name: bool,
+    pub lowercase_output_label_names: bool,
+    pub infer_counter_type_from_name: bool,
+    include_object_names: Option<Vec<ObjectNamePattern>>,
+    whitelist_object_names: Option<Vec<ObjectNamePattern>>,
+    exclude_object_names: Option<Vec<ObjectNamePattern>>,
+    blacklist_object_names: Option<Vec<ObjectNamePattern>>,
+    include_object_name_attributes: Attributes,
+    exclude_object_name_attributes: Attributes,
+    rules: Option<Vec<Rule>>,
+    http_server: BTreeMap<String, IgnoredAny>,
+    metric_customizers: Vec<IgnoredAny>,
+}
+
+/// Returns the options for files of other programs. Errors do not quote the file, because it may contain passwords.
+pub fn yaml_options() -> Options {
+    serde_saphyr::options! { with_snippet: false, duplicate_keys: DuplicateKeyPolicy::LastWins }
+}
+
+impl Config {
+    /// Parses YAML or JSON. A syntax error has the line.
+    pub fn parse(text: &str) -> Result<Self> {
+        let config: Option<Self> = serde_saphyr::from_str_with_options(text, yaml_options())?;
+        let mut config = config.unwrap_or_default();
+        for key in ["authentication", "ssl"] {
+            ensure!(
+                !config.http_server.contains_key(key),
+                "httpServer.{key} is not supported; remove it, and protect the port with a proxy"
+            );
+        }
+        ensure!(
+            config.metric_customizers.is_empty(),
+            "metricCustomizers is not supported"
+        );
+        if config.rules.is_none() {
+            config.rules = Some(vec![RuleText::default().try_into().map_err(anyhow::Error::msg)?]);
+        }
+        Ok(config)
+    }
+
+    pub fn rules(&self) -> &[Rule] {
+        self.rules.as_deref().unwrap_or_default()
+    }
+
+    /// Applies the include and exclude lists.
+    pub fn includes(&self, name: &ObjectName<'_>, attribute: &str) -> bool {
+        let has_name =
+            |patterns: &Vec<ObjectNamePattern>| patterns.iter().any(|pattern| pattern.matches(name));
+        let has_attribute = |lists: &Attributes| {
+            lists
+                .iter()
+                .any(|(pattern, list)| list.iter().any(|own| own == attribute) && pattern.matches(name))
+        };
+        let included = self
+            .include_object_names
+            .as_ref()
+            .or(self.whitelist_object_names.as_ref());
+        let excluded = self
+            .exclude_object_names
+            .as_ref()
+            .or(self.blacklist_object_names.as_ref());
+        included.is_none_or(has_name)
+            && !excluded.is_some_and(has_name)
+            && (self.include_object_name_attributes.is_empty()
+                || has_attribute(&self.include_object_name_attributes))
+            && !has_attribute(&self.exclude_object_name_attributes)
+    }
+}
+
+/// Type of a metric in Prometheus' text format.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Type {
+    Counter,
+    Gauge,
+    Summary,
+    Untyped,
+}
+
+#[derive(Default, Deserialize)]
+#[serde(default, rename_all = "camelCase")]
+struct RuleText {
+    pattern: String,
+    name: Option<String>,
+    value: Option<String>,
+    value_factor: Option<String>,
+    attr_name_snake_case: bool,
+    cache: bool,
+    r#type: String,
+    labels: BTreeMap<String, String>,
+}
+
+#[derive(Deserialize)]
+#[serde(try_from = "RuleText")]
+pub struct Rule {
+    pub pattern: JavaPattern,
+    /// `None` selects the default format.
+    pub name: Option<Template>,
+    pub labels: Vec<(Template, Template)>,
+    pub value: Option<Template>,
+    pub value_factor: f64,
+    pub metric_type: Type,
+    pub is_snake_case: bool,
+    /// Whether the pattern sees `<cache>` instead of the value.
+    pub hides_value: bool,
+    /// Whether the result may depend on the value, so that it cannot be cached.
+    pub reads_value: bool,
+}
+
+impl TryFrom<RuleText> for Rule {
+    type Error = String;
+
+    fn try_from(rule: RuleText) -> Result<Self, String> {
+        let pattern = JavaPattern::whole(&format!(".*(?:{}).*", rule.pattern), Limits::NAMES)
+            .map_err(|error| format!("invalid pattern {}: {error}", rule.pattern))?;
+        // The exporter accepts a reference to a missing group as long as the rule matches nothing.
+        let template = |text: &str| {
+            Template::parse(text, &pattern, MissingGroup::Literal)
+                .map_err(|expected| format!("{text}: expected {expected}"))
+        };
+        let labels = rule
+            .labels
+            .iter()
+            .map(|(name, value)| Ok((template(name)?, template(value)?)));
+        let value = rule.value.as_deref().filter(|value| !value.is_empty());
+        let continues_after_colon = rule
+            .pattern
+            .replace("(?:", "(")
+            .trim_end_matches([':', ' '])
+            .contains(':');
+        let factor = rule.value_factor.as_deref().unwrap_or("1");
+        Ok(Self {
+            name: rule.name.as_deref().map(template).transpose()?,
+            labels: labels.collect::<Result<_, String>>()?,
+            value: value.map(template).transpose()?,
+            value_factor: factor
+                .parse()
+                .map_err(|_| format!("valueFactor {factor} is not a number"))?,
+            metric_type: match rule.r#type.as_str() {
+                "COUNTER" => Type::Counter,
+                "GAUGE" => Type::Gauge,
+                "SUMMARY" => Type::Summary,
+                _ => Type::Untyped,
+            },
+            is_snake_case: rule.attr_name_snake_case,
+            hides_value: rule.cache,
+            reads_value: !rule.cache
+                && (continues_after_colon || value.is_some_and(|value| value.contains('$'))),
+            pattern,
+        })
+    }
+}

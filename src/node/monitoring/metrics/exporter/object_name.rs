@@ -1,0 +1,109 @@
+//! Names of MBeans and patterns for them, as in `javax.management.ObjectName`.
+
+use std::borrow::Cow;
+use std::fmt;
+
+use percent_encoding::{AsciiSet, NON_ALPHANUMERIC, utf8_percent_encode};
+use serde::Deserialize;
+
+/// Characters that Kafka encodes in the user of a quota.
+const ENCODED: &AsciiSet = &NON_ALPHANUMERIC.remove(b'-').remove(b'_').remove(b'.');
+
+#[derive(Clone)]
+pub struct ObjectName<'a> {
+    pub domain: &'a str,
+    pub properties: Vec<(&'a str, Cow<'a, str>)>,
+}
+
+impl<'a> ObjectName<'a> {
+    /// Parses `domain:key=value,key=value`.
+    pub fn parse(text: &'a str) -> Option<Self> {
+        let (domain, list) = text.split_once(':')?;
+        let pairs = list.split(',').filter_map(|pair| pair.split_once('='));
+        Some(Self {
+            domain,
+            properties: pairs.map(|(key, value)| (key, value.into())).collect(),
+        })
+    }
+
+    /// Adds the tag of a metric. Kafka omits empty values, and quotes those with special characters.
+    pub fn add_tag(&mut self, key: &'a str, value: &'a str) {
+        let value = if value.is_empty() {
+            return;
+        } else if key == "user" {
+            utf8_percent_encode(value, ENCODED).into()
+        } else if value
+            .chars()
+            .all(|c| c.is_ascii_alphanumeric() || "_-%. \t".contains(c))
+        {
+            value.into()
+        } else {
+            let escaped = super::escape(value).replace('*', "\\*").replace('?', "\\?");
+            format!("\"{escaped}\"").into()
+        };
+        self.properties.push((key, value));
+    }
+}
+
+/// The form that rules match: `domain<key=value, key=value>`.
+impl fmt::Display for ObjectName<'_> {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str(self.domain)?;
+        for (at, (key, value)) in self.properties.iter().enumerate() {
+            write!(f, "{}{key}={value}", if at == 0 { "<" } else { ", " })?;
+        }
+        f.write_str(">")
+    }
+}
+
+/// An object name with wildcards. The property `*` permits further keys.
+#[derive(Deserialize, PartialEq, Eq, PartialOrd, Ord)]
+#[serde(try_from = "String")]
+pub struct ObjectNamePattern(String);
+
+impl TryFrom<String> for ObjectNamePattern {
+    type Error = String;
+
+    fn try_from(text: String) -> Result<Self, String> {
+        if text.is_empty() || text.contains(':') {
+            Ok(Self(text))
+        } else {
+            Err(format!("the object name {text} has no colon after its domain"))
+        }
+    }
+}
+
+impl ObjectNamePattern {
+    pub fn matches(&self, name: &ObjectName<'_>) -> bool {
+        // The empty pattern equals `*:*`.
+        let Some(pattern) = ObjectName::parse(&self.0) else {
+            return true;
+        };
+        let permits_others = self.0.split([':', ',']).skip(1).any(|property| property == "*");
+        matches_wildcards(pattern.domain, name.domain)
+            && (permits_others || pattern.properties.len() == name.properties.len())
+            && pattern.properties.iter().all(|(key, expected)| {
+                name.properties
+                    .iter()
+                    .any(|(own, value)| own == key && matches_wildcards(expected, value))
+            })
+    }
+}
+
+/// Matches a pattern in which `*` stands for any text, and `?` for one byte.
+pub fn matches_wildcards(pattern: &str, text: &str) -> bool {
+    let (mut pattern, mut text) = (pattern.as_bytes(), text.as_bytes());
+    // The rest of both after the last `*`.
+    let mut retry: Option<(&[u8], &[u8])> = None;
+    loop {
+        (pattern, text) = match (pattern, text, retry) {
+            ([], [], _) => return true,
+            ([b'*', rest @ ..], ..) => *retry.insert((rest, text)),
+            ([expected, pattern @ ..], [byte, text @ ..], _) if expected == byte || *expected == b'?' => {
+                (pattern, text)
+            }
+            (.., Some((pattern, [_, text @ ..]))) => *retry.insert((pattern, text)),
+            _ => return false,
+        };
+    }
+}

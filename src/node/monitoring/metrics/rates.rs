@@ -1,0 +1,54 @@
+//! Moving averages of Kafka's meters. They are calculated from the counts in successive scrapes, so they cost nothing between scrapes.
+
+use std::collections::HashMap;
+use std::time::Duration;
+
+/// Time constants of `OneMinuteRate`, `FiveMinuteRate` and `FifteenMinuteRate`.
+const PERIODS_S: [f64; 3] = [60.0, 300.0, 900.0];
+
+/// The meters of the current and of the previous scrape, by family and labels.
+#[derive(Default)]
+pub struct Rates {
+    previous: HashMap<(&'static str, String), Meter>,
+    current: HashMap<(&'static str, String), Meter>,
+    uptime_s: f64,
+    /// Time between the two scrapes.
+    interval_s: f64,
+}
+
+#[derive(Clone, Copy)]
+struct Meter {
+    count: f64,
+    averages: [f64; 3],
+}
+
+impl Rates {
+    pub fn start_scrape(&mut self, uptime: Duration) {
+        self.previous = std::mem::take(&mut self.current);
+        self.interval_s = (uptime.as_secs_f64() - self.uptime_s).max(0.001);
+        self.uptime_s += self.interval_s;
+    }
+
+    /// Returns the rates per second since the start of the node, and over 1, 5 and 15 minutes.
+    pub fn update(&mut self, family: &'static str, labels: &[&str], count: f64) -> [f64; 4] {
+        let (key, mean) = ((family, labels.join("\n")), count / self.uptime_s);
+        // A meter that the first scrape lacks has started at zero since the previous one.
+        let initial = if self.uptime_s > self.interval_s {
+            0.0
+        } else {
+            mean
+        };
+        let mut meter = self.previous.remove(&key).unwrap_or(Meter {
+            count: 0.0,
+            averages: [initial; 3],
+        });
+        // The count of a topic decreases when one of its replicas leaves this node.
+        let rate = (count - meter.count).max(0.0) / self.interval_s;
+        for (average, period_s) in meter.averages.iter_mut().zip(PERIODS_S) {
+            *average = rate + (*average - rate) * (-self.interval_s / period_s).exp();
+        }
+        self.current.insert(key, Meter { count, ..meter });
+        let [one, five, fifteen] = meter.averages;
+        [mean, one, five, fifteen]
+    }
+}
