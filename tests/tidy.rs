@@ -270,7 +270,8 @@ fn unsafe_blocks_have_a_safety_comment() {
 const UNSAFE_FILES: &[&str] = &[
     "src/apps/broker/machine.rs",
     "src/apps/program/write_errors.rs",
-    "src/core/base/page_cache.rs",
+    "src/core/base/platform/linux.rs",
+    "src/core/base/platform/mod.rs",
     "src/core/storage/index_file.rs",
     "src/core/storage/reads.rs",
     "src/node/net/page_residency.rs",

@@ -1,7 +1,6 @@
 //! Tests with several nodes: one is the controller, the others join through its controller listener, and replicated
 //! data survives the restart of each node.
 
-use std::net::Ipv4Addr;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
@@ -19,9 +18,9 @@ use kafka_protocol::messages::{
 };
 use kafka_protocol::protocol::{Decodable, Encodable, Request, StrBytes};
 use ottla_base::ids::METADATA_TOPIC_ID;
+use ottla_base::platform::ReservedPort;
 use ottla_base::{Clock, ErrorCode, ManualClock, SystemClock};
 use ottla_broker::Environment;
-use tokio::net::TcpSocket;
 
 use crate::client::{Client, TIMEOUT};
 use crate::frozen_dir::{ALL, Freezer, Thaw};
@@ -38,13 +37,9 @@ pub const INTERNAL: [(&str, &str); 2] = [
 /// Returns an address for a controller that stays the same after a restart. The port is reserved until the process ends,
 /// so that the system gives it to no other test while the node is down.
 pub fn free_address() -> String {
-    let socket = TcpSocket::new_v4().unwrap();
-    socket.bind((Ipv4Addr::LOCALHOST, 0).into()).unwrap();
-    // Allows the node to bind the port, too. The socket does not listen, so it receives no connections.
-    socket.set_reuseaddr(true).unwrap();
-    let address = socket.local_addr().unwrap();
-    std::mem::forget(socket);
-    address.to_string()
+    std::mem::ManuallyDrop::new(ReservedPort::new().unwrap())
+        .address
+        .to_string()
 }
 
 fn controller(at: &str, roles: &str) -> Node {

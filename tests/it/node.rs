@@ -6,7 +6,6 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::Duration;
 
-use nix::sys::resource::{Resource, getrlimit, setrlimit};
 use ottla_base::Uuid;
 use ottla_broker::{Broker, BrokerError, Environment, threads};
 use ottla_config::{BrokerConfig, Source};
@@ -49,8 +48,7 @@ impl Node {
 
     fn start_among(settings: &[(&str, &str)], features: &[(&str, i16)], may_vote: bool) -> Self {
         // The nodes of parallel tests share this process, and can exceed the common soft limit of 1,024 open files.
-        let (_, hard) = getrlimit(Resource::RLIMIT_NOFILE).unwrap();
-        setrlimit(Resource::RLIMIT_NOFILE, hard, hard).unwrap();
+        ottla_base::platform::raise_open_file_limit().unwrap();
         let folder = tempfile::tempdir().unwrap();
         let config = config(folder.path(), settings);
         format_dirs(&config, features, may_vote);

@@ -11,11 +11,11 @@ use anyhow::{Context as _, Result};
 use futures::future::{join_all, select_all, try_join_all};
 use ottla_base::Uuid;
 use ottla_base::ids::{random_id, uuid_to_string};
+use ottla_base::platform::ReservedPort;
 use ottla_broker::Broker;
 use ottla_client::{Client, ClientSettings, join};
 use ottla_config::{BrokerConfig, ClientConfig, Source};
 use ottla_kraft::format::{FormatOptions, InitialVoter, format};
-use tokio::net::TcpSocket;
 
 use super::shop::APPLICATIONS;
 
@@ -89,14 +89,14 @@ struct Plan<'a> {
 
 impl Cluster {
     pub async fn start(dir: &Path, client_port: u16, console_port: u16) -> Result<Self> {
-        let reserved = (0..CONTROLLERS).map(|_| reserve_port());
+        let reserved = (0..CONTROLLERS).map(|_| ReservedPort::new());
         let reserved: Vec<_> = reserved
-            .collect::<Result<_>>()
+            .collect::<std::io::Result<_>>()
             .context("failed to reserve a port")?;
-        let voters = (1..).zip(&reserved).map(|(id, (_, port))| InitialVoter {
+        let voters = (1..).zip(&reserved).map(|(id, reserved)| InitialVoter {
             id,
             host: HOST.to_string(),
-            port: *port,
+            port: reserved.address.port(),
             directory_id: random_id(),
         });
         let plan = Plan {
@@ -213,15 +213,4 @@ pub fn choose_port(requested: Option<u16>, default: u16) -> Result<u16> {
         Err(_) if requested.is_none() => Ok(0),
         Err(error) => Err(error).context(format!("failed to listen on {HOST}:{port}")),
     }
-}
-
-/// Finds a free port for a controller, whose address the other nodes must know in advance. While the socket exists, the system
-/// selects the port for no other socket.
-fn reserve_port() -> Result<(TcpSocket, u16)> {
-    let socket = TcpSocket::new_v4()?;
-    socket.bind((HOST, 0).into())?;
-    // SO_REUSEADDR lets the node bind the same port.
-    socket.set_reuseaddr(true)?;
-    let port = socket.local_addr()?.port();
-    Ok((socket, port))
 }

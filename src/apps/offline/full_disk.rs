@@ -8,7 +8,7 @@ use std::fs;
 use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
 
-use nix::sys::statvfs::statvfs;
+use ottla_base::platform::disk_space;
 use ottla_storage::names::{FileKind, PartitionDirName};
 
 /// File systems with less free space are reported as full, because large batches may not fit even if small files do.
@@ -19,13 +19,10 @@ const TOPICS_SHOWN: usize = 5;
 pub fn report(log_dirs: &[PathBuf]) -> String {
     let mut report = String::new();
     for dir in log_dirs {
-        let Ok(volume) = statvfs(dir) else { continue };
-        let free_bytes = volume.blocks_available().saturating_mul(volume.fragment_size());
-        // File systems without a fixed number of inodes report a total of 0.
-        let has_inodes = volume.files() == 0 || volume.files_available() > 0;
-        if free_bytes < FULL_BELOW_BYTES || !has_inodes {
-            let free = if has_inodes {
-                format!("{free_bytes} bytes free")
+        let Ok(space) = disk_space(dir) else { continue };
+        if space.usable_bytes < FULL_BELOW_BYTES || !space.has_free_inodes {
+            let free = if space.has_free_inodes {
+                format!("{} bytes free", space.usable_bytes)
             } else {
                 "no inodes free".to_owned()
             };

@@ -2,7 +2,6 @@
 
 use std::error::Error;
 use std::io;
-use std::os::unix::fs::MetadataExt;
 
 use anyhow::anyhow;
 
@@ -20,10 +19,9 @@ pub fn explain(error: impl Error + Send + Sync + 'static) -> anyhow::Error {
 fn advice(kind: io::ErrorKind) -> Option<String> {
     match kind {
         io::ErrorKind::PermissionDenied => {
-            let user = std::fs::metadata("/proc/self")
-                .map_or("its user".to_owned(), |own| format!("user {}", own.uid()));
+            let user = ottla_base::platform::user_id();
             Some(format!(
-                "Ottla runs as {user}: start it as the owner of the directory, or change the owner with chown"
+                "Ottla runs as user {user}: start it as the owner of the directory, or change the owner with chown"
             ))
         }
         io::ErrorKind::ReadOnlyFilesystem => Some("Mount the file system with write access".to_owned()),

@@ -26,6 +26,10 @@ struct ServerStop {
 pub(super) fn run(arguments: &[String]) -> ExitCode {
     let program = std::iter::once("kafka-server-stop");
     let selected = ServerStop::parse_from(program.chain(arguments.iter().map(String::as_str)));
+    if fs::metadata("/proc/self").is_err() {
+        eprintln!("kafka-server-stop cannot find the nodes without /proc. Stop them with Ctrl-C or kill");
+        return ExitCode::FAILURE;
+    }
     let pids: Vec<i32> = servers().filter(|pid| selected.matches(*pid)).collect();
     if pids.is_empty() {
         println!("No kafka server to stop");

@@ -3,22 +3,17 @@
 //! Every open segment and every connection needs a file descriptor. The usual soft limit of 1024 exists only for old
 //! programs that use `select`, so Ottla raises it to the hard limit, which the administrator can set.
 
-use nix::sys::resource::{Resource, getrlimit, setrlimit};
+use ottla_base::platform::raise_open_file_limit;
 use tracing::{debug, warn};
 
 /// With a lower limit, a broker with a few thousand partitions runs out of file descriptors.
 const OPEN_FILES_WANTED: u64 = 16_384;
 
 pub fn raise_open_files() {
-    let (soft, hard) = match getrlimit(Resource::RLIMIT_NOFILE) {
-        Ok(limits) => limits,
-        Err(error) => return warn!(%error, "failed to read the open file limit"),
+    let hard = match raise_open_file_limit() {
+        Ok(hard) => hard,
+        Err(error) => return warn!(%error, "failed to raise the open file limit"),
     };
-    if soft < hard
-        && let Err(error) = setrlimit(Resource::RLIMIT_NOFILE, hard, hard)
-    {
-        return warn!(%error, soft, hard, "failed to raise the open file limit");
-    }
     if hard < OPEN_FILES_WANTED {
         warn!(
             hard,

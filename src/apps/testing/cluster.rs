@@ -8,6 +8,7 @@ use std::time::Duration;
 
 use ottla_base::Uuid;
 use ottla_base::ids::uuid_to_string;
+use ottla_base::platform::{ReservedPort, raise_open_file_limit};
 use parking_lot::Mutex;
 use tracing::warn;
 
@@ -15,7 +16,7 @@ use crate::clock::AdvancedClock;
 use crate::data_dir::DataDir;
 use crate::fault::Faults;
 use crate::node::Node;
-use crate::settings::{ClusterSettings, ReservedPort};
+use crate::settings::ClusterSettings;
 use crate::{Error, Fault, Result};
 
 /// Maximum cluster size. Each broker has its own threads, so a mistyped count could exhaust the machine's resources.
@@ -56,8 +57,11 @@ impl Cluster {
                 "a test cluster has 1 to {BROKERS_MAX} brokers, not {brokers}"
             )));
         }
-        let (data_dir, controller_port) = (DataDir::create()?, ReservedPort::new()?);
-        let client_ports = (0..brokers).map(|_| ReservedPort::new());
+        // The default of macOS is 256 open files. If this fails, a small cluster still works.
+        let _ = raise_open_file_limit();
+        let reserve_port = || ReservedPort::new().map_err(Error::failed_to("reserve a port"));
+        let (data_dir, controller_port) = (DataDir::create()?, reserve_port()?);
+        let client_ports = (0..brokers).map(|_| reserve_port());
         let client_ports = client_ports.collect::<Result<Vec<_>>>()?;
         let settings = ClusterSettings {
             brokers,

@@ -5,15 +5,15 @@ use std::fs::{self, DirBuilder};
 use std::os::unix::fs::DirBuilderExt;
 use std::path::{Path, PathBuf};
 
-use nix::sys::statvfs::statvfs;
 use ottla_base::Uuid;
+use ottla_base::platform::disk_space;
 use tracing::warn;
 
 use crate::{Error, Result};
 
 const IN_MEMORY: &str = "/dev/shm";
 /// Free space that `/dev/shm` must have to be used. Containers have only 64 MiB there by default, which a test could fill.
-const IN_MEMORY_FREE_BYTES_MIN: u128 = 1 << 30;
+const IN_MEMORY_FREE_BYTES_MIN: u64 = 1 << 30;
 
 /// A directory that only this user can read. It is removed on drop.
 pub(crate) struct DataDir(PathBuf);
@@ -21,10 +21,8 @@ pub(crate) struct DataDir(PathBuf);
 impl DataDir {
     /// Creates the directory in memory if possible, otherwise in the system's temporary directory.
     pub fn create() -> Result<Self> {
-        let has_space = statvfs(IN_MEMORY).is_ok_and(|stats| {
-            u128::from(stats.blocks_available()) * u128::from(stats.fragment_size())
-                >= IN_MEMORY_FREE_BYTES_MIN
-        });
+        let has_space = disk_space(Path::new(IN_MEMORY))
+            .is_ok_and(|space| space.usable_bytes >= IN_MEMORY_FREE_BYTES_MIN);
         if has_space && let Ok(dir) = Self::create_in(Path::new(IN_MEMORY)) {
             return Ok(dir);
         }

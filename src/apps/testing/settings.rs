@@ -1,11 +1,9 @@
-//! Ports and configuration of the nodes of a test cluster.
+//! Configuration of the nodes of a test cluster.
 
-use std::io;
-use std::net::{Ipv4Addr, SocketAddr};
+use std::net::SocketAddr;
 use std::path::Path;
 
 use ottla_config::{BrokerConfig, Source};
-use tokio::net::TcpSocket;
 
 use crate::{Error, Result};
 
@@ -47,30 +45,6 @@ const REPLICATION_FACTOR_KEYS: [&str; 4] = [
     "share.coordinator.state.topic.replication.factor",
 ];
 const REPLICATION_FACTOR_MAX: usize = 3;
-
-/// A free port of the loopback interface. The system gives it to no other socket, even while its node is down.
-pub(crate) struct ReservedPort {
-    /// Bound but not listening, so connections are refused unless the node listens.
-    _socket: TcpSocket,
-    pub address: SocketAddr,
-}
-
-impl ReservedPort {
-    pub fn new() -> Result<Self> {
-        let reserve = || -> io::Result<Self> {
-            let socket = TcpSocket::new_v4()?;
-            socket.bind((Ipv4Addr::LOCALHOST, 0).into())?;
-            // SO_REUSEADDR lets the node bind the same port. It is set after `bind`, because otherwise two reservations
-            // could get the same port.
-            socket.set_reuseaddr(true)?;
-            Ok(Self {
-                address: socket.local_addr()?,
-                _socket: socket,
-            })
-        };
-        reserve().map_err(Error::failed_to("reserve a port"))
-    }
-}
 
 /// The settings that all nodes of a cluster share.
 pub(crate) struct ClusterSettings<'a> {

@@ -342,7 +342,7 @@ fn with_locks(config: &BrokerConfig, work: impl FnOnce() -> Result<()>) -> Resul
 
 /// Fails if root runs the command on another user's directory, because the node could not modify the new files.
 fn check_user(dir: &Path) -> Result<()> {
-    let is_root = fs::metadata("/proc/self").is_ok_and(|process| process.uid() == 0);
+    let is_root = ottla_base::platform::user_id() == 0;
     if let Ok(file) = fs::metadata(dir.join(META_PROPERTIES)).or_else(|_| fs::metadata(dir)) {
         ensure!(
             file.uid() == 0 || !is_root,

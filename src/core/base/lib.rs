@@ -1,7 +1,7 @@
-//! Basic types shared by all crates, without threads, sockets or a clock.
+//! Basic types shared by all crates, without threads, connections or a clock.
 //!
 //! Reading order: [`ids`] (topic partitions, UUIDs), `error` (Kafka's error codes), `clock` (time as a parameter),
-//! `file_slice` (record bytes that remain in a file until `sendfile`), [`page_cache`] (reads that do not block),
+//! `file_slice` (record bytes that remain in a file until `sendfile`), [`platform`] (system calls of Linux and macOS),
 //! [`schema`] (Kafka's record serialization), [`limits`].
 
 pub mod address;
@@ -12,8 +12,8 @@ pub mod ids;
 pub mod key_hash;
 pub mod limits;
 pub mod log_limit;
-pub mod page_cache;
 pub mod parallel;
+pub mod platform;
 pub mod poison;
 pub mod process;
 pub mod retry;

@@ -15,7 +15,7 @@ use std::sync::{Arc, OnceLock};
 
 use arc_swap::ArcSwap;
 use nix::errno::Errno;
-use nix::fcntl::{FallocateFlags, fallocate};
+use ottla_base::platform;
 use ottla_base::retry::is_out_of_descriptors;
 
 use crate::error::{Result, StorageError};
@@ -185,8 +185,8 @@ impl Disk {
 
     /// Preallocates space without changing the length of the file. Failures are ignored.
     pub fn reserve(&self, file: &File, len: u64) {
-        if let (Ok(()), Ok(len)) = (self.check(), i64::try_from(len)) {
-            let _ = fallocate(file, FallocateFlags::FALLOC_FL_KEEP_SIZE, 0, len);
+        if !self.is_offline() {
+            platform::preallocate(file, len);
         }
     }
 
@@ -243,9 +243,7 @@ impl Disk {
     /// Syncs the complete file system, which is faster than syncing many files individually.
     pub fn sync_all(&self) -> Result<()> {
         self.run(DiskOp::SyncAll, "sync", &self.root, || {
-            Ok(nix::unistd::syncfs(
-                self.open_with(OpenOptions::new().read(true), &self.root)?,
-            )?)
+            platform::sync_file_system(&self.open_with(OpenOptions::new().read(true), &self.root)?)
         })
     }
 
@@ -352,9 +350,8 @@ impl Disk {
         {
             return Some(injected);
         }
-        let volume = nix::sys::statvfs::statvfs(&self.root).ok()?;
-        let bytes = |blocks: u64| blocks.saturating_mul(volume.fragment_size());
-        Some((bytes(volume.blocks_available()), bytes(volume.blocks())))
+        let space = platform::disk_space(&self.root).ok()?;
+        Some((space.usable_bytes, space.total_bytes))
     }
 
     /// Takes the directory offline: all later changes are rejected.

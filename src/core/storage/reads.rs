@@ -12,7 +12,7 @@ use std::path::Path;
 use std::sync::LazyLock;
 
 use nix::libc;
-use ottla_base::page_cache::read_now;
+use ottla_base::platform::read_now;
 
 use crate::error::{Result, StorageError};
 
@@ -181,7 +181,7 @@ fn resident_pages(map: &[u8]) -> u64 {
     let mut pages = [0u8; STRETCH_PAGES];
     let len = map.len().min(STRETCH_PAGES * page_size_bytes());
     // SAFETY: the range is within `map`, and `pages` has an element for each of its pages.
-    let status = unsafe { libc::mincore(map.as_ptr().cast_mut().cast(), len, pages.as_mut_ptr()) };
+    let status = unsafe { libc::mincore(map.as_ptr().cast_mut().cast(), len, pages.as_mut_ptr().cast()) };
     if status != 0 {
         return u64::MAX;
     }
@@ -194,7 +194,7 @@ mod tests {
     use std::io::Write;
 
     use memmap2::{Advice, Mmap};
-    use nix::fcntl::{PosixFadviseAdvice, posix_fadvise};
+    use ottla_base::platform::evict;
 
     use super::*;
 
@@ -204,8 +204,7 @@ mod tests {
     fn cold_file() -> File {
         let mut file = tempfile::tempfile_in(env!("CARGO_MANIFEST_DIR")).unwrap();
         file.write_all(&vec![7; FILE_PAGES * page_size_bytes()]).unwrap();
-        file.sync_all().unwrap();
-        posix_fadvise(&file, 0, 0, PosixFadviseAdvice::POSIX_FADV_DONTNEED).unwrap();
+        evict(&file).unwrap();
         file
     }
 

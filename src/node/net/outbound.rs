@@ -8,12 +8,12 @@
 
 use std::collections::VecDeque;
 use std::io::{self, IoSlice};
-use std::os::fd::{AsFd, AsRawFd};
+use std::os::fd::AsRawFd;
 
 use bytes::{Buf, Bytes, BytesMut};
-use nix::sys::sendfile::sendfile64;
-use nix::sys::socket::{MsgFlags, send, sendmsg};
+use nix::sys::socket::{send, sendmsg};
 use ottla_base::FileSlice;
+use ottla_base::platform::{self, SEND_FLAGS, SEND_MORE};
 use ottla_wire::{Body, Chunk};
 use tokio::io::Interest;
 use tokio::net::TcpStream;
@@ -30,8 +30,6 @@ const KEPT_BYTES_MAX: usize = 2 * SMALL_BYTES;
 /// File ranges up to this size are read into memory instead of using `sendfile`, one at a time for each connection.
 /// Longer ranges do not benefit.
 const SHORT_RANGE_BYTES: usize = 64 << 10;
-
-const SEND_FLAGS: MsgFlags = MsgFlags::MSG_NOSIGNAL.union(MsgFlags::MSG_DONTWAIT);
 
 /// Responses that wait for the socket.
 #[derive(Debug, Default)]
@@ -268,7 +266,7 @@ fn send_memory(chunks: &VecDeque<Chunk>, stream: &TcpStream) -> io::Result<usize
     let memory = chunks.iter().map_while(Chunk::memory);
     let slices: Vec<IoSlice<'_>> = memory.take(SLICES_MAX).map(|bytes| IoSlice::new(bytes)).collect();
     if chunks.len() > slices.len() {
-        flags |= MsgFlags::from_bits_retain(nix::libc::MSG_MORE);
+        flags |= SEND_MORE;
     }
     Ok(sendmsg::<()>(stream.as_raw_fd(), &slices, &[], flags, None)?)
 }
@@ -286,9 +284,7 @@ fn slices(chunks: &VecDeque<Chunk>, bytes_max: usize) -> Vec<IoSlice<'_>> {
 }
 
 fn send_file(slice: &FileSlice, bytes_max: usize, stream: &TcpStream) -> io::Result<usize> {
-    let mut position = i64::try_from(slice.position).map_err(io::Error::other)?;
-    let count = slice.len.min(bytes_max);
-    match sendfile64(stream.as_fd(), slice.file.as_fd(), Some(&mut position), count)? {
+    match platform::send_file(stream, &slice.file, slice.position, slice.len.min(bytes_max))? {
         // The segment file is shorter than the response size in the header. The header is already sent, so the
         // connection must be closed.
         0 => Err(io::Error::new(

@@ -6,10 +6,8 @@ use std::fs::File;
 use std::io;
 
 use bytes::BytesMut;
-use nix::errno::Errno;
-use nix::sys::sendfile::sendfile64;
 use ottla_base::FileSlice;
-use ottla_base::page_cache::{read_now, read_now_uninit};
+use ottla_base::platform::{read_now, read_now_uninit, send_file};
 
 /// Number of bytes that are checked, loaded and sent at a time: the default of `max.partition.fetch.bytes`.
 pub const PIECE_BYTES: usize = 1 << 20;
@@ -55,14 +53,16 @@ pub fn load(slice: &FileSlice) {
     let Ok(nowhere) = File::options().write(true).open("/dev/null") else {
         return;
     };
-    let Ok(mut position) = i64::try_from(slice.position) else {
-        return;
-    };
-    let end = position.saturating_add_unsigned(slice.len as u64);
-    while position < end {
-        let left = usize::try_from(end - position).unwrap_or(usize::MAX);
-        match sendfile64(&nowhere, &slice.file, Some(&mut position), left) {
-            Ok(1..) | Err(Errno::EINTR) => {}
+    let mut loaded = 0;
+    while loaded < slice.len {
+        match send_file(
+            &nowhere,
+            &slice.file,
+            slice.position + loaded as u64,
+            slice.len - loaded,
+        ) {
+            Ok(sent @ 1..) => loaded += sent,
+            Err(error) if error.kind() == io::ErrorKind::Interrupted => {}
             _ => break,
         }
     }
@@ -80,7 +80,7 @@ mod tests {
     use std::io::Write;
     use std::sync::Arc;
 
-    use nix::fcntl::{PosixFadviseAdvice, posix_fadvise};
+    use ottla_base::platform::evict;
 
     use super::*;
 
@@ -88,8 +88,7 @@ mod tests {
     pub fn cold_file() -> File {
         let mut file = tempfile::tempfile_in(env!("CARGO_MANIFEST_DIR")).unwrap();
         file.write_all(&vec![7; 1 << 20]).unwrap();
-        file.sync_all().unwrap();
-        posix_fadvise(&file, 0, 0, PosixFadviseAdvice::POSIX_FADV_DONTNEED).unwrap();
+        evict(&file).unwrap();
         file
     }
 

@@ -7,11 +7,12 @@ use std::time::Duration;
 
 use arc_swap::ArcSwap;
 use ottla_activity::{Cause, RefusedClient};
+use ottla_base::platform;
 use ottla_config::Listener;
 use ottla_security::tls::Identity;
 use ottla_tasks::critical;
 use ottla_wire::service::{ConnectionInfo, Service};
-use socket2::{Domain, Protocol, SockRef, Socket, Type};
+use socket2::{Domain, SockRef, Socket};
 use thiserror::Error;
 use tokio::net::{TcpListener, TcpStream, lookup_host};
 use tokio::sync::{Semaphore, watch};
@@ -399,11 +400,7 @@ async fn resolve(host: &str, port: u16, is_dual_stack: bool) -> io::Result<Vec<S
 }
 
 fn bind_one(address: SocketAddr, limits: &NetLimits) -> io::Result<Socket> {
-    let socket = Socket::new(
-        Domain::for_address(address),
-        Type::STREAM.nonblocking(),
-        Some(Protocol::TCP),
-    )?;
+    let socket = platform::tcp_socket(Domain::for_address(address))?;
     // With this option, the system could choose the same free port for two processes that have not called `listen` yet.
     // A fixed port needs it after a restart, while old connections are in TIME_WAIT.
     socket.set_reuse_address(address.port() != 0)?;

@@ -8,8 +8,8 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use futures::FutureExt;
-use nix::fcntl::{PosixFadviseAdvice, posix_fadvise};
 use ottla_base::FileSlice;
+use ottla_base::platform::evict;
 use ottla_wire::service::{ConnectionInfo, Service};
 use ottla_wire::{Body, MaybeReady, Next, Response};
 use parking_lot::Mutex;
@@ -478,8 +478,7 @@ async fn missing_pages_are_loaded_and_sent() {
     let content: Vec<u8> = (0..3_000_000u32).map(|i| (i / 1000) as u8).collect();
     let mut file = tempfile::tempfile_in(env!("CARGO_MANIFEST_DIR")).unwrap();
     file.write_all(&content).unwrap();
-    file.sync_all().unwrap();
-    posix_fadvise(&file, 0, 0, PosixFadviseAdvice::POSIX_FADV_DONTNEED).unwrap();
+    evict(&file).unwrap();
     *node.words.file.lock() = Some(FileSlice {
         file: Arc::new(file),
         position: 1,

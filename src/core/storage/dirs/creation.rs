@@ -7,7 +7,7 @@ use std::path::Path;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
-use ottla_base::{TopicPartition, Uuid, ids};
+use ottla_base::{TopicPartition, Uuid, ids, platform};
 
 use super::{LogDir, LogDirs};
 use crate::config::LogConfig;
@@ -76,6 +76,9 @@ impl LogDirs {
         config: Arc<LogConfig>,
         now_ms: i64,
     ) -> Result<Arc<Log>> {
+        if platform::IS_PORTABLE {
+            self.check_case_collision(dir, partition)?;
+        }
         self.remove_old_checkpoints(partition, dir)?;
         let path = dir.path().join(partition.to_string());
         dir.disk().create_dir(&path)?;
@@ -86,6 +89,23 @@ impl LogDirs {
         self.register_log(&log);
         self.deferred_io.sync_dir_later(&log);
         Ok(log)
+    }
+
+    /// Fails if the file system ignores case, which is the default on macOS, and the new log would share the directory of another one.
+    fn check_case_collision(&self, dir: &LogDir, partition: &TopicPartition) -> Result<()> {
+        let name = partition.to_string();
+        if !dir.path().join(&name).exists() {
+            return Ok(());
+        }
+        let logs = self.logs().into_iter().filter(|log| log.dir_id() == dir.id());
+        let mut names = logs.map(|log| log.topic_partition().to_string());
+        match names.find(|other| *other != name && other.eq_ignore_ascii_case(&name)) {
+            None => Ok(()),
+            Some(other) => Err(StorageError::Directory(format!(
+                "{name} would overwrite {other}, because {} ignores case. Use another topic name",
+                dir.path().display()
+            ))),
+        }
     }
 
     /// Opens or creates the metadata log. It is always recovered completely and has no checkpoint entries.
@@ -153,8 +173,8 @@ impl LogDirs {
 /// Returns 0 if at least 10 % of a file system are free, 1 if at least 1 %, and otherwise 2. With finer steps, all new
 /// logs would go to one directory.
 fn fullness(path: &Path) -> usize {
-    nix::sys::statvfs::statvfs(path).map_or(0, |volume| {
-        let is_below = |part: &u64| volume.blocks_available() < volume.blocks() / part;
+    platform::disk_space(path).map_or(0, |space| {
+        let is_below = |part: &u64| space.usable_bytes < space.total_bytes / part;
         [10, 100].into_iter().filter(is_below).count()
     })
 }
@@ -237,6 +257,32 @@ mod tests {
         assert_eq!(create(0, ids::DIRECTORY_UNASSIGNED).unwrap().dir_id(), other);
         for may_lie_there in [failing, ids::DIRECTORY_LOST] {
             assert!(matches!(create(1, may_lie_there), Err(StorageError::Offline(_))));
+        }
+    }
+
+    #[test]
+    fn topics_that_differ_in_case_do_not_share_a_directory() {
+        let node = Node::new(1);
+        let dirs = node.start();
+        append(&create(&dirs, 0), 1);
+        let (upper, path) = (TopicPartition::new("T", 0), node.paths[0].join("T-0"));
+        let check = || dirs.check_case_collision(&dirs.dirs()[0], &upper);
+        if !path.exists() {
+            check().unwrap();
+            // The link imitates a file system that ignores case.
+            std::os::unix::fs::symlink("t-0", path).unwrap();
+        }
+        assert!(
+            check()
+                .unwrap_err()
+                .to_string()
+                .contains("T-0 would overwrite t-0")
+        );
+        if platform::IS_PORTABLE {
+            assert!(
+                dirs.create_log(&upper, Uuid::new_v4(), None, Arc::default(), 0)
+                    .is_err()
+            );
         }
     }
 

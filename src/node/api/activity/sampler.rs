@@ -137,19 +137,15 @@ fn disks(node: &Node) -> Vec<Sample> {
         .filter(|dir| !dir.is_offline())
     {
         let path = std::path::absolute(dir.path()).unwrap_or_else(|_| dir.path().to_path_buf());
-        let Ok(volume) = nix::sys::statvfs::statvfs(&path) else {
+        let Ok(space) = ottla_base::platform::disk_space(&path) else {
             continue;
         };
-        let block_bytes = volume.fragment_size() as f64;
         samples.push(Sample {
             name: Some(path.display().to_string()),
             weight: 1.0,
             values: vec![
-                (Metric::DiskTotalBytes, volume.blocks() as f64 * block_bytes),
-                (
-                    Metric::DiskUsableBytes,
-                    volume.blocks_available() as f64 * block_bytes,
-                ),
+                (Metric::DiskTotalBytes, space.total_bytes as f64),
+                (Metric::DiskUsableBytes, space.usable_bytes as f64),
             ],
         });
     }

@@ -103,7 +103,7 @@ pub(crate) fn described_path(dir: &LogDir) -> String {
 }
 
 fn result_of(ctx: &Ctx, dir: &LogDir, topics: Topics) -> DescribeLogDirsResult {
-    let volume = nix::sys::statvfs::statvfs(dir.path())
+    let volume = ottla_base::platform::disk_space(dir.path())
         .ok()
         .filter(|_| !dir.is_offline());
     let log_dir = described_path(dir);
@@ -117,8 +117,7 @@ fn result_of(ctx: &Ctx, dir: &LogDir, topics: Topics) -> DescribeLogDirsResult {
             is_cordoned: false,
         };
     };
-    let bytes =
-        |blocks: u64| i64::try_from(blocks.saturating_mul(volume.fragment_size())).unwrap_or(i64::MAX);
+    let bytes = |count: u64| i64::try_from(count).unwrap_or(i64::MAX);
     DescribeLogDirsResult {
         error_code: ErrorCode::None.code(),
         is_cordoned: dir.is_cordoned() && ctx.image().features.metadata_version().has_cordoned_dirs(),
@@ -128,8 +127,8 @@ fn result_of(ctx: &Ctx, dir: &LogDir, topics: Topics) -> DescribeLogDirsResult {
             .into_iter()
             .map(|(name, partitions)| topic_of(&name, partitions))
             .collect(),
-        total_bytes: bytes(volume.blocks()),
-        usable_bytes: bytes(volume.blocks_available()),
+        total_bytes: bytes(volume.total_bytes),
+        usable_bytes: bytes(volume.usable_bytes),
     }
 }
 

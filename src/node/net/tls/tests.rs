@@ -7,8 +7,8 @@ use std::time::Duration;
 
 use arc_swap::ArcSwap;
 use bytes::Bytes;
-use nix::fcntl::{PosixFadviseAdvice, posix_fadvise};
 use ottla_base::FileSlice;
+use ottla_base::platform::evict;
 use ottla_config::tls::{ClientAuth, StoreLocation, TlsSettings, TlsVersion};
 use ottla_config::{Listener, SecurityProtocol};
 use ottla_security::tls::Identity;
@@ -128,8 +128,7 @@ fn cold_file() -> (Vec<u8>, FileSlice) {
         .collect();
     let mut file = tempfile::tempfile_in(env!("CARGO_MANIFEST_DIR")).unwrap();
     file.write_all(&content).unwrap();
-    file.sync_all().unwrap();
-    posix_fadvise(&file, 0, 0, PosixFadviseAdvice::POSIX_FADV_DONTNEED).unwrap();
+    evict(&file).unwrap();
     let slice = FileSlice {
         file: Arc::new(file),
         position: 5,

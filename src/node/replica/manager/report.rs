@@ -3,7 +3,7 @@
 use std::collections::HashSet;
 use std::time::{Duration, Instant};
 
-use nix::sys::statvfs::statvfs;
+use ottla_base::platform::disk_space;
 use ottla_base::{TopicIdPartition, Uuid};
 use ottla_metadata::controller::{DamagedReplica, ReplicaReport, ReportedEpoch, ReportedLog};
 use ottla_storage::dirs::LogDir;
@@ -42,11 +42,8 @@ impl ReplicaManager {
 
     /// Records for [`Self::full_dirs`] whether the directory has space. Blocks on disk I/O.
     pub fn check_space(&self, dir: &LogDir) {
-        let is_full = statvfs(dir.path()).is_ok_and(|volume| {
-            let usable_bytes = volume.blocks_available().saturating_mul(volume.fragment_size());
-            // Some network and FUSE file systems report no size.
-            volume.blocks() > 0 && usable_bytes < WRITABLE_BYTES as u64
-        });
+        let is_full = disk_space(dir.path())
+            .is_ok_and(|space| space.total_bytes > 0 && space.usable_bytes < WRITABLE_BYTES as u64);
         let dirs = &mut self.capacity.lock().dirs_without_space;
         if is_full {
             dirs.insert(dir.id());

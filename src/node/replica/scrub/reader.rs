@@ -9,7 +9,7 @@ use std::io::{self, ErrorKind};
 use std::os::unix::fs::{FileExt, OpenOptionsExt};
 use std::path::{Path, PathBuf};
 
-use nix::fcntl::{OFlag, PosixFadviseAdvice, posix_fadvise};
+use ottla_base::platform::{OPEN_DIRECT, advise_no_reuse};
 use ottla_base::retry::is_transient;
 
 /// Size of a read. It is small, because ext4 blocks appends to a file during a direct read of that file.
@@ -37,7 +37,7 @@ impl<'a> DirectReader<'a> {
     /// Opens a file to read at most its first `end` bytes.
     pub fn open(path: &Path, end: u64, throttle: Throttle<'a>) -> io::Result<Self> {
         let mut options = File::options();
-        let file = match options.read(true).custom_flags(OFlag::O_DIRECT.bits()).open(path) {
+        let file = match options.read(true).custom_flags(OPEN_DIRECT).open(path) {
             Err(error) if error.kind() == ErrorKind::InvalidInput => open_buffered(path)?,
             opened => opened?,
         };
@@ -100,8 +100,7 @@ impl<'a> DirectReader<'a> {
 
 fn open_buffered(path: &Path) -> io::Result<File> {
     let file = File::open(path)?;
-    // `POSIX_FADV_DONTNEED` would also evict the pages that consumers use.
-    let _ = posix_fadvise(&file, 0, 0, PosixFadviseAdvice::POSIX_FADV_NOREUSE);
+    advise_no_reuse(&file);
     Ok(file)
 }
 

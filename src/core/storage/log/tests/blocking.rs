@@ -1,6 +1,6 @@
 //! Tests of look-ups that must not block.
 
-use nix::fcntl::{PosixFadviseAdvice, posix_fadvise};
+use ottla_base::platform::evict;
 
 use super::transactions::{data, end};
 use super::*;
@@ -100,8 +100,7 @@ fn lookups_without_blocking_fail_if_data_is_not_in_the_page_cache() {
         let expected = look_up(&bench.log, Blocking::Allowed).unwrap();
         for segment in bench.log.segments().iter() {
             let file = segment.open_log().unwrap();
-            file.sync_all().unwrap();
-            posix_fadvise(&*file, 0, 0, PosixFadviseAdvice::POSIX_FADV_DONTNEED).unwrap();
+            evict(&file).unwrap();
         }
         match look_up(&bench.log, Blocking::Forbidden) {
             Err(StorageError::WouldBlock) => {}

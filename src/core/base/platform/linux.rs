@@ -1,0 +1,85 @@
+//! System calls that exist only on Linux.
+
+use std::fs::File;
+use std::io;
+use std::mem::MaybeUninit;
+use std::os::fd::{AsFd, AsRawFd};
+
+use nix::fcntl::{FallocateFlags, PosixFadviseAdvice, fallocate, posix_fadvise};
+use nix::libc;
+use nix::sys::sendfile::sendfile64;
+use nix::sys::socket::MsgFlags;
+use socket2::{Domain, Protocol, Socket, Type};
+
+/// Whether the portable replacements of this module are selected.
+pub const IS_PORTABLE: bool = false;
+/// Flags for every `send` to a non-blocking socket.
+pub const SEND_FLAGS: MsgFlags = MsgFlags::MSG_NOSIGNAL.union(MsgFlags::MSG_DONTWAIT);
+/// Flag of `send` that delays a partial packet, because more data follows.
+pub const SEND_MORE: MsgFlags = MsgFlags::from_bits_retain(libc::MSG_MORE);
+/// Flag of `open` for reads that bypass the page cache.
+pub const OPEN_DIRECT: i32 = libc::O_DIRECT;
+
+/// Creates a non-blocking TCP socket.
+pub fn tcp_socket(domain: Domain) -> io::Result<Socket> {
+    Socket::new(domain, Type::STREAM.nonblocking(), Some(Protocol::TCP))
+}
+
+/// Writes up to `len` bytes of `file` to `target`, and returns their number. It is 0 at the end of the file.
+#[inline]
+pub fn send_file(target: impl AsFd, file: &File, position: u64, len: usize) -> io::Result<usize> {
+    Ok(sendfile64(target, file, Some(&mut offset(position)?), len)?)
+}
+
+/// Reads the data at `position` that is already in the page cache. Returns `WouldBlock` if none of it is cached.
+pub fn read_now(file: &File, buffer: &mut [u8], position: u64) -> io::Result<usize> {
+    preadv2(file, buffer.as_mut_ptr(), buffer.len(), position)
+}
+
+/// Like [`read_now`], for uninitialized memory. The returned number of bytes is initialized.
+pub fn read_now_uninit(file: &File, buffer: &mut [MaybeUninit<u8>], position: u64) -> io::Result<usize> {
+    preadv2(file, buffer.as_mut_ptr().cast(), buffer.len(), position)
+}
+
+/// `to` must point to `len` bytes that the caller has borrowed mutably.
+#[allow(unsafe_code)]
+fn preadv2(file: &File, to: *mut u8, len: usize, position: u64) -> io::Result<usize> {
+    let position = offset(position)?;
+    let vector = libc::iovec {
+        iov_base: to.cast(),
+        iov_len: len,
+    };
+    // SAFETY: `vector` describes memory that only the caller can access until this function returns, and the file stays
+    // open for that time.
+    let read = unsafe { libc::preadv2(file.as_raw_fd(), &raw const vector, 1, position, libc::RWF_NOWAIT) };
+    usize::try_from(read).map_err(|_| io::Error::last_os_error())
+}
+
+/// Extends a file to at least `len` bytes that occupy disk space.
+pub fn allocate(file: &File, len: u64) -> io::Result<()> {
+    // Allocate from the start of the file, so that a concurrent truncation leaves no hole.
+    Ok(fallocate(file, FallocateFlags::empty(), 0, offset(len)?)?)
+}
+
+/// Preallocates disk space without changing the length of the file. Failures are ignored.
+pub fn preallocate(file: &File, len: u64) {
+    if let Ok(len) = offset(len) {
+        let _ = fallocate(file, FallocateFlags::FALLOC_FL_KEEP_SIZE, 0, len);
+    }
+}
+
+/// Syncs the file system that contains `dir`.
+pub fn sync_file_system(dir: &File) -> io::Result<()> {
+    Ok(nix::unistd::syncfs(dir)?)
+}
+
+/// Advises the kernel that the data read through this descriptor is not needed again. Failures are ignored.
+pub fn advise_no_reuse(file: &File) {
+    // `POSIX_FADV_DONTNEED` would also evict the pages that other readers use.
+    let _ = posix_fadvise(file, 0, 0, PosixFadviseAdvice::POSIX_FADV_NOREUSE);
+}
+
+#[inline]
+fn offset(bytes: u64) -> io::Result<i64> {
+    i64::try_from(bytes).map_err(io::Error::other)
+}
