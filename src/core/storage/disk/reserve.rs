@@ -7,7 +7,7 @@ use std::fs::OpenOptions;
 use std::io;
 use std::path::PathBuf;
 
-use nix::fcntl::{FallocateFlags, fallocate};
+use ottla_base::platform;
 
 use super::{Disk, DiskOp};
 
@@ -32,9 +32,7 @@ impl Disk {
         while len < RESERVE_BYTES {
             len = RESERVE_BYTES.min(len + STEP_BYTES);
             self.inject(DiskOp::Write, &path)?;
-            // Allocate from the start of the file, so that a concurrent release leaves no hole.
-            let end = i64::try_from(len).map_err(io::Error::other)?;
-            fallocate(&file, FallocateFlags::empty(), 0, end)?;
+            platform::allocate(&file, len)?;
         }
         Ok(())
     }
