@@ -59,17 +59,17 @@ fn entry<'a>(volume: &'a Volume, name: &str) -> Option<&'a Inode> {
     volume.root().entries.get(name).map(|id| volume.inode(*id))
 }
 
-/// Returns the offsets of a checkpoint file by the directory name of their partition.
+/// Returns the offsets of a checkpoint file by the directory name of their partition. A node ignores a truncated file.
 fn offsets(volume: &Volume, checkpoint: &str) -> BTreeMap<String, i64> {
     let content = entry(volume, checkpoint).map_or(&[][..], |inode| inode.file.written());
     let parse = |line: &str| {
         let (partition, offset) = line.rsplit_once(' ')?;
         Some((partition.replace(' ', "-"), offset.parse().ok()?))
     };
-    String::from_utf8_lossy(content)
-        .lines()
-        .filter_map(parse)
-        .collect()
+    let text = String::from_utf8_lossy(content);
+    let offsets: BTreeMap<_, _> = text.lines().filter_map(parse).collect();
+    let is_complete = text.lines().nth(1) == Some(&offsets.len().to_string());
+    if is_complete { offsets } else { BTreeMap::new() }
 }
 
 /// After a restart, a log serves its local records from the higher of these offsets.
