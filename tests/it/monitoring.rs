@@ -313,7 +313,7 @@ fn the_console_port_of_a_secured_cluster_serves_no_metrics() {
 }
 
 #[test]
-fn a_rule_file_is_reloaded_and_never_served_without_its_authentication() {
+fn a_rule_file_is_reloaded_and_rejected_if_it_requires_authentication() {
     let (address, file) = (free_address(), tempfile::NamedTempFile::new().unwrap());
     std::fs::write(&file, "httpServer: {authentication: {basic: {}}}").unwrap();
     let _node = Node::start_with(&[

@@ -21,7 +21,7 @@ groups:
         labels: {severity: warning}
         annotations: {summary: "{{ $value }} registered brokers are stopped or cannot reach the controller."}
       - alert: VotersMissing
-        expr: max(kafka_server_raftmetrics_number_of_voters{job="kafka"}) - count(kafka_server_raftmetrics_current_state{job="kafka", current_state=~"leader|follower"}) > 0
+        expr: max(kafka_server_raftmetrics_number_of_voters{job="kafka"}) - (count(kafka_server_raftmetrics_current_state{job="kafka", current_state=~"leader|follower"}) or vector(0)) > 0
         for: 2m
         labels: {severity: warning}
         annotations: {summary: "{{ $value }} voters of the quorum serve no metrics or have no leader."}

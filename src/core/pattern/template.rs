@@ -3,7 +3,7 @@
 use crate::{JavaPattern, Match};
 
 /// Text with references to the groups of a pattern.
-#[derive(Clone, Debug)]
+#[derive(Clone, Debug, Default)]
 pub struct Template(Vec<Part>);
 
 #[derive(Clone, Debug)]

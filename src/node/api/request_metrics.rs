@@ -197,18 +197,15 @@ impl RequestMetrics {
 
     /// Returns the distribution of each timed API, in microseconds or bytes. `shares` selects the quantiles.
     pub fn distributions(&self, quantity: Quantity, shares: &[f64]) -> Vec<(&'static str, Distribution)> {
-        let distribution = |at: usize| {
+        let counts = self.counts();
+        let distribution = |at: usize, name| {
             let histogram = &self.histograms[at].get()?[quantity as usize];
-            let weight = if ROWS.get(at).is_none_or(|row| row.class.is_data()) {
-                TIMED_EACH
-            } else {
-                1
-            };
-            Some(histogram.distribution(shares, weight as f64))
+            let of_versions = counts.iter().filter(|count| count.request == name);
+            Some(histogram.distribution(shares, of_versions.map(|count| count.count).sum()))
         };
         request_names()
             .enumerate()
-            .filter_map(|(at, name)| Some((name, distribution(at)?)))
+            .filter_map(|(at, name)| Some((name, distribution(at, name)?)))
             .collect()
     }
 }
@@ -267,7 +264,9 @@ pub struct Distribution {
     pub max: f64,
     pub mean: f64,
     pub standard_deviation: f64,
-    /// Estimate for all requests, including those that were not timed.
+    /// Number of all requests, including those that were not timed.
+    pub count: u64,
+    /// Estimate for all requests. It never decreases.
     pub sum: f64,
 }
 
@@ -278,6 +277,8 @@ struct Histogram {
     minute: AtomicU64,
     /// Counts that the halving has removed from the buckets.
     expired: Mutex<[u64; BUCKETS]>,
+    /// Highest sum that was reported.
+    sum: AtomicU64,
 }
 
 const EIGHTHS: usize = 8;
@@ -290,6 +291,7 @@ impl Default for Histogram {
             buckets: std::array::from_fn(|_| AtomicU32::new(0)),
             minute: AtomicU64::new(0),
             expired: Mutex::new([0; BUCKETS]),
+            sum: AtomicU64::new(0),
         }
     }
 }
@@ -309,8 +311,8 @@ impl Histogram {
         }
     }
 
-    /// Each recorded value stands for `weight` requests.
-    fn distribution(&self, shares: &[f64], weight: f64) -> Distribution {
+    /// The recorded values are a sample of this number of `requests`.
+    fn distribution(&self, shares: &[f64], requests: u64) -> Distribution {
         let (mut min, mut max, mut count, mut sum, mut squares) = (f64::NAN, f64::NAN, 0.0, 0.0, 0.0);
         for (at, (bucket, expired)) in self.buckets.iter().zip(&*self.expired.lock()).enumerate() {
             let (value, times) = (
@@ -325,13 +327,15 @@ impl Histogram {
             }
         }
         let mean = sum / count;
+        let estimate = (mean * requests as f64) as u64;
         Distribution {
             quantiles: self.quantiles(shares),
             min,
             max,
             mean,
             standard_deviation: (squares / count - mean * mean).max(0.0).sqrt(),
-            sum: sum * weight,
+            count: requests,
+            sum: self.sum.fetch_max(estimate, Ordering::Relaxed).max(estimate) as f64,
         }
     }
 
@@ -477,7 +481,7 @@ mod tests {
             panic!("two")
         };
         assert!(near(half, 2.0) && near(nearly_all, 2.0), "{half} {nearly_all}");
-        let all = times.distribution(&[], 2.0);
+        let all = times.distribution(&[], 216);
         assert!(
             near(all.sum, 20_032.0) && near(all.mean, 92.7) && near(all.standard_deviation, 25.7),
             "{all:?}"

@@ -198,8 +198,8 @@ impl Samples<'_, '_> {
         }
     }
 
-    /// Writes a histogram of `count` values in multiples of `unit`. Its quantiles are those of [`PERCENTILES`].
-    pub fn histogram(&mut self, labels: &[&str], count: u64, values: &Distribution, unit: f64) {
+    /// Writes a histogram in multiples of `unit`. Its quantiles are those of [`PERCENTILES`].
+    pub fn histogram(&mut self, labels: &[&str], values: &Distribution, unit: f64) {
         let percentiles = PERCENTILES
             .iter()
             .zip(&values.quantiles)
@@ -216,7 +216,7 @@ impl Samples<'_, '_> {
             .chain(statistics)
             .chain(sum)
             .map(|(name, value)| (name, value / unit));
-        self.numbers(labels, [("Count", count as f64)].into_iter().chain(scaled));
+        self.numbers(labels, [("Count", values.count as f64)].into_iter().chain(scaled));
     }
 
     fn without_mbean(&mut self, labels: &[&str], value: f64) {

@@ -6,7 +6,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::path::Path;
 use std::time::Duration;
 
-use anyhow::{Result, ensure};
+use anyhow::{Result, anyhow, ensure};
 use ottla_api::request_metrics::{Distribution, request_names};
 use ottla_config::{BrokerConfig, ConsoleSettings, MetricsAllowlist};
 use ottla_pattern::{JavaPattern, Limits};
@@ -20,8 +20,8 @@ use super::rates::Rates;
 
 /// Stands for any topic, partition or other value of a label. It consists of digits, so that `\d+` and `\w+` match it.
 const ANY: &str = "8675309";
-/// Prefixes of the metrics of a Kafka node. Other metrics may come from other targets.
-const NODE_PREFIXES: [&str; 12] = [
+/// Parts of the names of the metrics of a Kafka node. Other metrics may come from other targets.
+const NODE_NAMES: [&str; 12] = [
     "kafka_cluster_",
     "kafka_controller_",
     "kafka_coordinator_",
@@ -34,6 +34,15 @@ const NODE_PREFIXES: [&str; 12] = [
     "jmx_",
     "jvm_",
     "ottla_",
+];
+/// Labels that Prometheus is not expected to add.
+const NODE_LABELS: [&str; 6] = [
+    "topic",
+    "partition",
+    "request",
+    "quantile",
+    "listener",
+    "networkProcessor",
 ];
 const STRING: &str = r#""(?:[^"\\]|\\.)*"|'[^']*'|`[^`]*`"#;
 /// Comments, ranges, variables, numbers, lists of labels, keywords, and names of functions.
@@ -104,15 +113,24 @@ impl Catalog {
 
     pub(super) fn check(&self, text: &str) -> Result<QueryReport> {
         let mut queries = Vec::new();
-        find_queries(&parse(text)?, "", &mut queries);
+        find_queries(&parse(text)?, "", &mut queries)?;
         ensure!(!queries.is_empty(), "the file has no queries (`expr`)");
         let mut report = QueryReport::default();
-        for (title, query) in queries {
+        for (title, query) in &queries {
             let (mut is_checked, mut missing) = (false, BTreeSet::new());
-            for selector in self.selectors(&query) {
+            let is_recorded = |name| {
+                queries
+                    .iter()
+                    .any(|(title, _)| title.strip_prefix("record ") == Some(name))
+            };
+            for selector in self
+                .selectors(query)
+                .into_iter()
+                .filter(|selector| !is_recorded(selector.name))
+            {
                 let (name, unmatched) = (selector.name, self.unmatched(&selector));
                 let is_of_node =
-                    !name.contains([':', '$']) && NODE_PREFIXES.iter().any(|prefix| name.starts_with(prefix));
+                    !name.contains([':', '$']) && NODE_NAMES.iter().any(|part| name.contains(part));
                 if !is_of_node && unmatched.as_deref() == Some(name) {
                     report.other_metrics.insert(name.to_owned());
                 } else {
@@ -122,7 +140,7 @@ impl Catalog {
             }
             report.checked += usize::from(is_checked);
             if !missing.is_empty() {
-                report.without_data.push((title, missing));
+                report.without_data.push((title.replace('\n', " "), missing));
             }
         }
         Ok(report)
@@ -145,13 +163,14 @@ impl Catalog {
             let matchers: Vec<_> = matchers.collect();
             let in_braces = matchers
                 .iter()
-                .find(|matcher| matches!(matcher, ["__name__", "=", _]))
+                .find(|matcher| matches!(matcher, ["__name__", ..]))
                 .map(|[.., name]| *name);
             let name = token
                 .get(1)
                 .or(token.get(3))
                 .map(|name| name.as_str())
                 .or(in_braces)
+                .or_else(|| list?.trim().strip_prefix('"')?.split('"').next())
                 .or(list)?;
             Some(Selector { name, matchers })
         });
@@ -160,7 +179,11 @@ impl Catalog {
 
     /// Returns the part of a selector that no series matches. A label that the series lack may be one that Prometheus adds.
     fn unmatched(&self, Selector { name, matchers }: &Selector<'_>) -> Option<String> {
-        let named = self.series.iter().filter(|(own, _)| matches_wildcards(own, name));
+        let is_pattern = matchers
+            .iter()
+            .any(|matcher| matches!(matcher, ["__name__", "=~", _]));
+        let is_named = value_filter(if is_pattern { "=~" } else { "=" }, name);
+        let named = self.series.iter().filter(|(own, _)| is_named(own));
         let mut series: Vec<_> = named.flat_map(|(_, series)| series).collect();
         if series.is_empty() {
             return Some((*name).to_owned());
@@ -169,23 +192,27 @@ impl Catalog {
             value.trim_end_matches('$').contains('$') || value.contains("[[") || value.contains("{{")
         };
         for [label, operator, value] in matchers.iter().filter(|[.., value]| !has_variable(value)) {
-            if series.iter().all(|labels| !labels.contains_key(*label)) {
+            if !NODE_LABELS.contains(label) && series.iter().all(|labels| !labels.contains_key(*label)) {
                 continue;
             }
-            let pattern =
-                (*operator == "=~").then(|| JavaPattern::whole(&value.replace("\\\\", "\\"), Limits::NAMES));
-            series.retain(
-                |labels| match (labels.get(*label).map_or("", String::as_str), &pattern) {
-                    (own, None) => matches_wildcards(own, value),
-                    (own, Some(Ok(pattern))) => own.contains('*') || pattern.is_match(own) != Ok(false),
-                    (_, Some(Err(_))) => true,
-                },
-            );
-            if series.is_empty() {
+            let is_selected = value_filter(operator, value);
+            series.retain(|labels| is_selected(labels.get(*label).map_or("", String::as_str)));
+            // Ottla does not count responses without an error.
+            if series.is_empty() || [*label, *value] == ["error", "NONE"] {
                 return Some(format!("{name}{{{label}{operator}\"{value}\"}}"));
             }
         }
         None
+    }
+}
+
+/// Returns a filter for the values in the catalog that a matcher can select.
+fn value_filter(operator: &str, value: &str) -> impl Fn(&str) -> bool {
+    let pattern = (operator == "=~").then(|| JavaPattern::whole(&value.replace("\\\\", "\\"), Limits::NAMES));
+    move |own| match &pattern {
+        None => matches_wildcards(own, value),
+        Some(Ok(pattern)) => own.starts_with('*') || pattern.is_match(own) != Ok(false),
+        Some(Err(_)) => true,
     }
 }
 
@@ -195,39 +222,36 @@ fn parse(text: &str) -> Result<Value> {
 }
 
 /// Collects the queries with the name of their alert, recording rule or panel.
-fn find_queries(value: &Value, title: &str, queries: &mut Vec<(String, String)>) {
-    match value {
-        Value::Array(values) => values
-            .iter()
-            .for_each(|value| find_queries(value, title, queries)),
-        Value::Object(fields) => {
-            let title = ["alert", "record", "title"]
-                .iter()
-                .find_map(|key| fields.get(*key)?.as_str())
-                .unwrap_or(title);
-            for (key, value) in fields {
-                match value.as_str() {
-                    Some(query) if key == "expr" => queries.push((title.to_owned(), query.to_owned())),
-                    // The variables of a dashboard select all of its series.
-                    Some(query) if key == "query" => {
-                        let arguments = query
-                            .strip_prefix("label_values(")
-                            .and_then(|arguments| arguments.rsplit_once(','));
-                        queries
-                            .extend(arguments.map(|(query, _)| {
-                                ("variable of the dashboard".to_owned(), query.to_owned())
-                            }));
-                    }
-                    // A ConfigMap contains files as strings.
-                    Some(file) if file.contains("expr") => {
-                        find_queries(&parse(file).unwrap_or_default(), title, queries)
-                    }
-                    _ => find_queries(value, title, queries),
-                }
-            }
-        }
-        _ => {}
+fn find_queries(value: &Value, title: &str, queries: &mut Vec<(String, String)>) -> Result<()> {
+    for element in value.as_array().into_iter().flatten() {
+        find_queries(element, title, queries)?;
     }
+    let kinds = [("alert", "alert"), ("record", "record"), ("title", "panel")];
+    let own_title = kinds
+        .iter()
+        .find_map(|(key, kind)| Some(format!("{kind} {}", value.get(key)?.as_str()?)));
+    let title = own_title.as_deref().unwrap_or(title);
+    for (key, value) in value.as_object().into_iter().flatten() {
+        match (key.rsplit('.').next(), value.as_str()) {
+            (Some("expr"), Some(query)) => queries.push((title.to_owned(), query.to_owned())),
+            // A variable without data empties the panels that use it.
+            (Some("query"), Some(query)) => {
+                let of_labels = query
+                    .strip_prefix("label_values(")
+                    .and_then(|rest| Some(rest.rsplit_once(',')?.0));
+                let query = of_labels.or(query.strip_prefix("query_result"));
+                queries.extend(query.map(|query| ("variable of the dashboard".to_owned(), query.to_owned())));
+            }
+            // A ConfigMap contains files as strings.
+            (_, Some(file)) if file.contains("expr:") || file.contains("\"expr\"") => find_queries(
+                &parse(file).map_err(|error| anyhow!("{key}: {error}"))?,
+                title,
+                queries,
+            )?,
+            _ => find_queries(value, title, queries)?,
+        }
+    }
+    Ok(())
 }
 
 /// Returns a page with a sample for each form that the labels of these families can have.
@@ -251,7 +275,7 @@ pub(super) fn example_page(
         let mut samples = page.family(family);
         for labels in example_labels(family) {
             match family.kind {
-                Kind::Histogram => samples.histogram(&labels, 0, &distribution, 1.0),
+                Kind::Histogram => samples.histogram(&labels, &distribution, 1.0),
                 _ => samples.with(&labels, 0),
             }
         }

@@ -158,8 +158,7 @@ fn requests(page: &mut Page<'_>, node: &Node) {
             .meters
             .distributions(quantity, &PERCENTILES.map(|(share, _)| share))
         {
-            let all = counts.iter().filter(|count| count.request == request);
-            samples.histogram(&[request], all.map(|count| count.count).sum(), &values, divisor);
+            samples.histogram(&[request], &values, divisor);
         }
     }
 }

@@ -121,12 +121,36 @@ data:
     let report = catalog(Exporter::parse("", Dialect::Version1).unwrap())
         .check(alerts)
         .unwrap();
-    let expected = r#"[("Name", {"jvm_threads", "kafka_server_x"}), ("Label", {"kafka_server_ReplicaManager_Value{name=\"Unknown\"}"})]"#;
+    let expected = r#"[("alert Name", {"jvm_threads", "kafka_server_x"}), ("alert Label", {"kafka_server_ReplicaManager_Value{name=\"Unknown\"}"})]"#;
     assert_eq!(format!("{:?}", report.without_data), expected);
     assert_eq!(
         (report.checked, report.other_metrics),
         (3, ["up".to_owned()].into())
     );
+}
+
+#[test]
+fn selectors_are_compared_with_names_and_labels() {
+    let catalog = catalog(Exporter::built_in(Names::JmxExporter).unwrap());
+    for (query, has_data) in [
+        (
+            r#"kafka_network_requestmetrics_errors_total{error="NONE"}"#,
+            false,
+        ),
+        (r#"kafka_server_replicamanager_leadercount{topic="t"}"#, false),
+        (r#"{__name__=~"jvm_.*"}"#, false),
+        (r#"{__name__=~"kafka_log_.*"}"#, true),
+        (r#"{"cp_kafka_server_x"}"#, false),
+        ("kafka_server_recorded", true),
+    ] {
+        let report = catalog
+            .check(&format!(
+                "[{{record: kafka_server_recorded, expr: up}}, {{expr: '{query}'}}]"
+            ))
+            .unwrap();
+        assert_eq!(report.without_data.is_empty(), has_data, "{query}");
+    }
+    assert!(catalog.check("{expr: up, alerts.yml: 'expr: ['}").is_err());
 }
 
 #[test]

@@ -11,7 +11,7 @@ use ottla_storage::dirs::LogDir;
 use crate::log_dirs::unwritable::WRITABLE_BYTES;
 use crate::{Partition, ReplicaManager};
 
-/// Number of leader epochs that the logs of a report share, which limits them to 850 KB of a heartbeat. The controller cannot compare
+/// Number of leader epochs that the logs of a report share. They take 850 KB of a heartbeat. The controller cannot compare
 /// a log with one that ends before its reported epochs.
 const REPORT_EPOCHS: usize = 1 << 16;
 /// Minimum share of one log in [`REPORT_EPOCHS`].

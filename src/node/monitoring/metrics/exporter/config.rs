@@ -8,6 +8,7 @@ use serde::Deserialize;
 use serde::de::IgnoredAny;
 use serde_saphyr::{DuplicateKeyPolicy, Options};
 
+use super::Dialect;
 use super::object_name::{ObjectName, ObjectNamePattern};
 
 type Attributes = BTreeMap<ObjectNamePattern, Vec<String>>;
@@ -25,7 +26,7 @@ pub struct Config {
     include_object_name_attributes: Attributes,
     exclude_object_name_attributes: Attributes,
     rules: Option<Vec<Rule>>,
-    http_server: BTreeMap<String, IgnoredAny>,
+    http_server: Option<BTreeMap<String, IgnoredAny>>,
     metric_customizers: Vec<IgnoredAny>,
 }
 
@@ -36,12 +37,12 @@ pub fn yaml_options() -> Options {
 
 impl Config {
     /// Parses YAML or JSON. A syntax error has the line.
-    pub fn parse(text: &str) -> Result<Self> {
+    pub fn parse(text: &str, dialect: Dialect) -> Result<Self> {
         let config: Option<Self> = serde_saphyr::from_str_with_options(text, yaml_options())?;
         let mut config = config.unwrap_or_default();
         for key in ["authentication", "ssl"] {
             ensure!(
-                !config.http_server.contains_key(key),
+                !config.http_server.iter().any(|keys| keys.contains_key(key)),
                 "httpServer.{key} is not supported; remove it, and protect the port with a proxy"
             );
         }
@@ -49,6 +50,9 @@ impl Config {
             config.metric_customizers.is_empty(),
             "metricCustomizers is not supported"
         );
+        if dialect == Dialect::Version0 {
+            config.include_object_name_attributes.clear();
+        }
         if config.rules.is_none() {
             config.rules = Some(vec![RuleText::default().try_into().map_err(anyhow::Error::msg)?]);
         }
@@ -66,7 +70,7 @@ impl Config {
         let has_attribute = |lists: &Attributes| {
             lists
                 .iter()
-                .any(|(pattern, list)| list.iter().any(|own| own == attribute) && pattern.matches(name))
+                .any(|(pattern, list)| list.iter().any(|own| own == attribute) && pattern.equals(name))
         };
         let included = self
             .include_object_names
@@ -103,7 +107,7 @@ struct RuleText {
     attr_name_snake_case: bool,
     cache: bool,
     r#type: String,
-    labels: BTreeMap<String, String>,
+    labels: BTreeMap<String, Option<String>>,
 }
 
 #[derive(Deserialize)]
@@ -129,15 +133,21 @@ impl TryFrom<RuleText> for Rule {
     fn try_from(rule: RuleText) -> Result<Self, String> {
         let pattern = JavaPattern::whole(&format!(".*(?:{}).*", rule.pattern), Limits::NAMES)
             .map_err(|error| format!("invalid pattern {}: {error}", rule.pattern))?;
-        // The exporter accepts a reference to a missing group as long as the rule matches nothing.
+        // The exporter accepts an invalid replacement as long as its rule matches nothing.
         let template = |text: &str| {
-            Template::parse(text, &pattern, MissingGroup::Literal)
-                .map_err(|expected| format!("{text}: expected {expected}"))
+            Template::parse(text, &pattern, MissingGroup::Invalid).unwrap_or_else(|expected| {
+                tracing::warn!(
+                    text,
+                    expected,
+                    "ignored an invalid replacement in a rule of the JMX exporter"
+                );
+                Template::default()
+            })
         };
         let labels = rule
             .labels
             .iter()
-            .map(|(name, value)| Ok((template(name)?, template(value)?)));
+            .filter_map(|(name, value)| Some((template(name), template(value.as_ref()?))));
         let value = rule.value.as_deref().filter(|value| !value.is_empty());
         let continues_after_colon = rule
             .pattern
@@ -146,10 +156,12 @@ impl TryFrom<RuleText> for Rule {
             .contains(':');
         let factor = rule.value_factor.as_deref().unwrap_or("1");
         Ok(Self {
-            name: rule.name.as_deref().map(template).transpose()?,
-            labels: labels.collect::<Result<_, String>>()?,
-            value: value.map(template).transpose()?,
+            name: rule.name.as_deref().map(template),
+            labels: labels.collect(),
+            value: value.map(template),
             value_factor: factor
+                .replace('_', "")
+                .trim_end_matches(['d', 'f'])
                 .parse()
                 .map_err(|_| format!("valueFactor {factor} is not a number"))?,
             metric_type: match rule.r#type.as_str() {

@@ -6,7 +6,7 @@ mod config;
 mod object_name;
 
 use std::collections::HashMap;
-use std::fmt::{self, Write};
+use std::fmt::Write;
 use std::path::Path;
 use std::sync::Arc;
 
@@ -44,15 +44,6 @@ pub enum Dialect {
 pub enum Value<'a> {
     Number(f64),
     Text(&'a str),
-}
-
-impl fmt::Display for Value<'_> {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        match self {
-            Self::Number(number) => number.fmt(f),
-            Self::Text(text) => text.fmt(f),
-        }
-    }
 }
 
 /// Result of a rule for one attribute.
@@ -107,7 +98,7 @@ impl Exporter {
     pub fn parse(text: &str, dialect: Dialect) -> Result<Self> {
         Ok(Self {
             dialect,
-            config: Config::parse(text)?,
+            config: Config::parse(text, dialect)?,
             cache: HashMap::new(),
         })
     }
@@ -204,10 +195,12 @@ impl Attribute<'_> {
 
     /// Returns the input of the pattern.
     fn text(self, rule: &Rule) -> String {
-        let value = if rule.hides_value {
-            Value::Text("<cache>")
-        } else {
-            self.value
+        let value = match (self.value, self.name) {
+            _ if rule.hides_value => "<cache>",
+            (Value::Text(text), _) => text,
+            (Value::Number(number), "Count" | "Value") => &number.to_string(),
+            // Java prints a double with a decimal point.
+            (Value::Number(number), _) => &format!("{number:?}"),
         };
         if rule.is_snake_case {
             format!("{}<>{}: {value}", self.object, snake_case(self.name))

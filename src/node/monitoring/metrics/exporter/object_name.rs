@@ -74,6 +74,11 @@ impl TryFrom<String> for ObjectNamePattern {
 }
 
 impl ObjectNamePattern {
+    /// Compares without wildcards, as the exporter does for its lists of attributes.
+    pub fn equals(&self, name: &ObjectName<'_>) -> bool {
+        !self.0.contains(['*', '?']) && self.matches(name)
+    }
+
     pub fn matches(&self, name: &ObjectName<'_>) -> bool {
         // The empty pattern equals `*:*`.
         let Some(pattern) = ObjectName::parse(&self.0) else {
