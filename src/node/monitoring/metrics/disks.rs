@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 use std::path::PathBuf;
 use std::time::Duration;
 
-use nix::sys::statvfs::statvfs;
+use ottla_base::platform::disk_space;
 use ottla_config::BrokerConfig;
 use ottla_http::{BlockingPermits, Owner};
 use tokio::time::timeout;
@@ -50,11 +50,11 @@ impl Disks {
 }
 
 fn space(dir: PathBuf) -> Option<Space> {
-    let volume = statvfs(&dir).ok()?;
+    let volume = disk_space(&dir).ok()?;
     Some(Space {
         dir: dir.display().to_string(),
-        total_bytes: volume.blocks().saturating_mul(volume.fragment_size()),
-        usable_bytes: volume.blocks_available().saturating_mul(volume.fragment_size()),
+        total_bytes: volume.total_bytes,
+        usable_bytes: volume.usable_bytes,
     })
 }
 
