@@ -3,6 +3,7 @@
 use std::collections::{HashMap, HashSet};
 
 use ottla_base::TopicIdPartition;
+use ottla_config::balancer::Directive;
 
 use crate::Cause;
 use crate::planner::model::{Model, Part};
@@ -20,6 +21,8 @@ pub(crate) struct History {
     reordered: HashSet<TopicIdPartition>,
     /// When the open request to even out the load was first seen.
     requested_ms: Option<u64>,
+    /// The requests to copy replicas that the previous round has observed, and the requests that its automation has added.
+    known_requests: Vec<Directive>,
 }
 
 /// A move whose effect has not been observed yet.
@@ -60,10 +63,26 @@ impl History {
         if !has_request {
             self.reordered.clear();
         }
+        self.observe_requests(model);
         let cooldown_ms = model.cluster.settings.cooldown_ms;
         let kept_from_ms = self.requested_ms.unwrap_or(u64::MAX);
         self.copied_ms
             .retain(|_, at_ms| now_ms < *at_ms + cooldown_ms || *at_ms >= kept_from_ms);
+    }
+
+    /// Ends the cooldown if an operator has added a request. The cooldown only keeps the automation from copying back and forth.
+    fn observe_requests(&mut self, model: &Model<'_>) {
+        let copies = |directive: &&Directive| matches!(directive, Directive::Balance | Directive::Fill(_));
+        let requests: Vec<_> = model.cluster.directives.iter().filter(copies).cloned().collect();
+        let is_new = |request: &Directive| !self.known_requests.contains(request);
+        if requests.iter().any(is_new) {
+            self.copied_ms.clear();
+        }
+        self.known_requests = requests;
+    }
+
+    pub fn record_automatic(&mut self, requests: &[Directive]) {
+        self.known_requests.extend_from_slice(requests);
     }
 
     pub fn record(&mut self, part: &Part<'_>, cause: Cause, now_ms: u64) {

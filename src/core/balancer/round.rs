@@ -200,6 +200,7 @@ impl Balancer {
         if !moves.iter().any(|(_, change)| change.cause >= Cause::Load) {
             requests.clear();
         }
+        self.history.record_automatic(&requests);
         if has_request
             && moves.is_empty()
             && running.own.is_empty()

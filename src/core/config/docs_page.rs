@@ -101,7 +101,7 @@ fn balancer_section(page: &mut String) {
     #[rustfmt::skip]
     let rows = [
         ("auto", auto.join(","), kinds.as_str()),
-        ("cooldown.ms", cooldown_ms.to_string(), "Minimum time between two copies of a partition for an even load."),
+        ("cooldown.ms", cooldown_ms.to_string(), "Minimum time before the automation copies a partition again for an even load."),
         ("disk.max.percent", disk_max_percent.to_string(), "Usage at which replicas move off a log directory, from 20 to 90."),
         ("exclude.topics", exclude_topics, "Regular expression for topics that move only for repairs, full disks and drains."),
         ("rate", rate.to_string(), "Rate of moves."),

@@ -80,7 +80,8 @@ impl ProgressBar {
             let printed = previous.remove(&key);
             let printed = printed.filter(|(time, text)| *text == note || time.elapsed() < NOTE_INTERVAL);
             if printed.is_none() && !self.notes.contains_key(&key) {
-                self.print(&format!("waiting: {note}"));
+                // An obstacle starts with its reason, which can be the same word.
+                self.print(&format!("waiting: {}", note.trim_start_matches("waiting: ")));
             }
             self.notes
                 .entry(key)

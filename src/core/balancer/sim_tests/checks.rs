@@ -18,6 +18,8 @@ pub struct Checks {
     /// Load moves of the current round, and when earlier ones were accepted.
     load_moves: BTreeSet<TopicPartition>,
     copied_ms: BTreeMap<TopicPartition, u64>,
+    /// Names of the requests to copy replicas that the previous round has observed, and of the configs that it has changed.
+    known_requests: BTreeSet<String>,
 }
 
 impl Checks {
@@ -29,11 +31,27 @@ impl Checks {
             fenced_since_ms: BTreeMap::new(),
             load_moves: BTreeSet::new(),
             copied_ms: BTreeMap::new(),
+            known_requests: BTreeSet::new(),
         }
     }
 
     pub fn forget_copies(&mut self) {
         self.copied_ms.clear();
+    }
+
+    fn forget_copies_after_command(&mut self, observed: &Cluster, round: &Round) {
+        let copies = |directive: &&Directive| matches!(directive, Directive::Balance | Directive::Fill(_));
+        let requests = observed.directives.iter().filter(copies);
+        let mut requests: BTreeSet<_> = requests.map(Directive::to_string).collect();
+        if !requests.is_subset(&self.known_requests) {
+            self.forget_copies();
+        }
+        for action in &round.actions {
+            if let Action::AlterDefaults(changes) = action {
+                requests.extend(changes.iter().map(|change| change.name.clone()));
+            }
+        }
+        self.known_requests = requests;
     }
 
     pub fn foreign_rates(&self) -> Vec<(i32, String)> {
@@ -57,6 +75,7 @@ impl Checks {
         let since = |id: &i32| self.fenced_since_ms.get(id).copied().unwrap_or(world.now_ms);
         self.fenced_since_ms = fenced.map(|(id, _)| (*id, since(id))).collect();
         self.load_moves.clear();
+        self.forget_copies_after_command(observed, round);
         let mut incoming = BTreeMap::new();
         for change in &round.started {
             let name = TopicPartition::new(change.topic.as_str(), change.partition);

@@ -6,7 +6,7 @@
 //! 4. A move starts only if its destination stays below 80 % (90 % for repairs), and is cancelled at 95 %.
 //! 5. A directive or throttle entry without a reassignment is removed within one round.
 //! 6. Racks, load and leaders wait for maintenance and for fenced brokers, and skip under-replicated partitions. One driver
-//!    copies a partition for load at most once in 6 hours.
+//!    copies a partition for load at most once in 6 hours, unless an operator adds a request.
 //! 7. It unregisters only a fenced broker that no partition lists.
 //! 8. Unfinished work is either moving or has a reason.
 

@@ -430,21 +430,26 @@ fn failed_rounds_do_not_delay_a_move() {
 }
 
 #[test]
-fn a_second_request_waits_for_the_cooldown() {
-    let mut cluster = Cluster::with_racks("--", TIB);
-    cluster.add_assignment(&[&[1][..]; 12], 10 * GIB);
-    let mut simulation = Simulation::new(cluster);
-    simulation.request(&Directive::Balance);
-    assert!(simulation.run_until_quiet(60, false).status.is_idle);
-    simulation.world.cluster.add_brokers("-", TIB);
-    simulation.request(&Directive::Balance);
-    assert_eq!(reasons(&simulation.run_until_quiet(60, false)), [Reason::Waiting]);
-    simulation.world.advance(6 * HOUR_S);
-    assert!(simulation.run_until_quiet(60, false).status.is_idle);
-    assert_eq!(
-        [1, 2, 3].map(|id| simulation.world.cluster.bytes_on(id) / GIB),
-        [40, 40, 40]
-    );
+fn only_automatic_requests_wait_for_the_cooldown() {
+    for has_command in [false, true] {
+        let mut cluster = Cluster::with_racks("--", TIB);
+        cluster.add_assignment(&[&[1][..]; 12], 10 * GIB);
+        let mut simulation = Simulation::new(cluster);
+        simulation.request(&Directive::Balance);
+        assert!(simulation.run_until_quiet(60, false).status.is_idle);
+        simulation.world.cluster.add_brokers("-", TIB);
+        simulation.enable("new-brokers");
+        simulation.run_until_quiet(60, false);
+        simulation.world.advance(HOUR_S);
+        assert_eq!(reasons(&simulation.run_until_quiet(60, false)), [Reason::Waiting]);
+        if has_command {
+            simulation.request(&Directive::Balance);
+        } else {
+            simulation.world.advance(6 * HOUR_S);
+        }
+        assert!(simulation.run_until_quiet(60, false).status.is_idle);
+        assert_eq!(simulation.world.cluster.bytes_on(3), 40 * GIB);
+    }
 }
 
 #[test]

@@ -54,7 +54,7 @@ pub struct BalancerSettings {
     pub rate: u64,
     /// `tolerance.percent`: deviation from the mean at which balancing stops.
     pub tolerance_percent: u64,
-    /// `cooldown.ms`: minimum time between two copies of a partition that only even out the load.
+    /// `cooldown.ms`: minimum time before the automation copies a partition again only to even out the load.
     pub cooldown_ms: u64,
     /// `exclude.topics`: a Java regular expression. These topics move only for repairs, full disks and drains.
     pub exclude_topics: String,
