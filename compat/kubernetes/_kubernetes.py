@@ -54,6 +54,7 @@ class Release:
 
     def __init__(self, ctx, kubernetes):
         self.ctx, self.kubernetes, self.namespace, self.values = ctx, kubernetes, f"check-{next(_numbers)}", {"image": IMAGE}
+        self.helm_program = "helm"
         self.domain = f"{self.namespace}.svc.cluster.local"
         self.bootstrap = f"ottla.{self.domain}:9092"
         self.apply({"apiVersion": "v1", "kind": "Namespace", "metadata": {"name": self.namespace, "labels": {"pod-security.kubernetes.io/enforce": "restricted"}}})
@@ -71,16 +72,25 @@ class Release:
         self.apply({"apiVersion": "v1", "kind": "Secret", "metadata": {"name": name}, "stringData": entries})
 
     def helm(self, *arguments, **options):
-        return self.run("helm", "--namespace", self.namespace, *arguments, timeout=600, **options)
+        return self.run(self.helm_program, "--namespace", self.namespace, *arguments, timeout=600, **options)
 
-    def deploy(self, rc=0, chart=CHART, **values):
+    def upgrade(self, *options, rc=0, chart=CHART, **values):
         """Installs or upgrades the release. Unless it fails, these values stay for later upgrades."""
         values = {**self.values, **values}
-        result = self.helm("upgrade", "--install", "ottla", chart, "--wait", "--timeout", "5m", "--values", "-", input=json.dumps(values), rc=rc)
+        result = self.helm("upgrade", "--install", "ottla", chart, *options, "--values", "-", input=json.dumps(values), rc=rc)
         if rc == 0:
             self.values = values
+        return result
+
+    def deploy(self, rc=0, **values):
+        """Like `upgrade`, but waits for the pods."""
+        result = self.upgrade("--wait", rc=rc, **values)
+        if rc == 0:
             self.wait_until_ready()
         return result
+
+    def status(self):
+        return json.loads(self.helm("status", "ottla", "-o", "json").out)["info"]["status"]
 
     def wait_until_ready(self):
         def is_current(status, spec):

@@ -5,7 +5,7 @@
 #   cluster.sh install                  unpack the packages into $K8S_DIR/pkg (default: ./k8s)
 #   cluster.sh up                       start an empty cluster; logs are in $K8S_DIR/state/log
 #   cluster.sh image NAME DIR [CONFIG]  import DIR as an image; CONFIG is the JSON of User, Entrypoint, Env, ...
-#   cluster.sh run COMMAND...           run kubectl, helm or a client on the node, with cluster DNS
+#   cluster.sh run COMMAND...           run kubectl, helm, helm3 or a client on the node, with cluster DNS
 #   cluster.sh down                     stop everything, and remove the state and the cgroups
 #
 # K8S_DIR must not be below /run, /var/lib or /var/log. K8S_CPU_SHARES is the CPU weight of the whole cluster (1024).
@@ -22,7 +22,9 @@ init() { local pid; pid=$(parent) && pgrep -P "$pid"; }
 
 install() {
   mkdir -p "$P/deb" && cd "$P"
-  [ -d conda ] || micromamba create -y -q -p ./conda -c conda-forge kubernetes-{server,node,client}=1.34 kubernetes-helm etcd coredns
+  [ -d conda ] || micromamba create -y -q -p ./conda -c conda-forge kubernetes-{server,node,client}=1.34 kubernetes-helm=4 etcd coredns
+  [ -d helm3 ] || micromamba create -y -q -p ./helm3 -c conda-forge kubernetes-helm=3
+  ln -sf "$P/helm3/bin/helm" conda/bin/helm3
   # Unpacked and not installed, so that no service starts and the host keeps its own iptables.
   apt-get update -qq
   apt-get download -qq containerd runc containernetworking-plugins busybox-static conntrack iptables \
@@ -67,7 +69,7 @@ up() {
   # Local volumes get the pod's fsGroup; hostPath volumes do not. Each looks like a new ext4 file system.
   { echo ---; echo '{apiVersion: storage.k8s.io/v1, kind: StorageClass, provisioner: kubernetes.io/no-provisioner,
       metadata: {name: local, annotations: {storageclass.kubernetes.io/is-default-class: "true"}}}'
-    for i in $(seq 100); do mkdir -p "volumes/$i"; mkdir -m 700 "volumes/$i/lost+found"; echo "---
+    for i in $(seq 200); do mkdir -p "volumes/$i"; mkdir -m 700 "volumes/$i/lost+found"; echo "---
       {apiVersion: v1, kind: PersistentVolume, metadata: {name: local-$i}, spec: {storageClassName: local,
        capacity: {storage: 100Gi}, accessModes: [ReadWriteOnce], local: {path: $S/volumes/$i},
        nodeAffinity: {required: {nodeSelectorTerms: [{matchExpressions: [{key: kubernetes.io/hostname, operator: Exists}]}]}}}}"

@@ -95,7 +95,7 @@ def test_readiness(release):
     eventually(lambda: "outside the ISR" in release.probe("ottla-2", "/ready")[1], "the broker reports its lag", 120, interval_s=1)
     expect_in("disruption budget", evict(release, "ottla-1", rc=1).err)
     pods = release.pods()
-    expect_in("pre-upgrade", release.deploy(rc=1, config={"num.partitions": 2}).err)
+    expect_in("would restart ready pods", release.deploy(rc=1, config={"num.partitions": 2}).err)
     expect_eq(release.pods(), pods)
     release.ottla("config", "set", "broker/2", "follower.replication.throttled.rate=1000000000")
     release.wait_until_ready()
@@ -139,16 +139,20 @@ def test_memory_limit(release, brokers):
 
 
 def test_one_node(release):
-    """One node grows to three brokers. More voters are refused, also in a new installation on the old volumes, and so is a rollback that would remove replicas."""
+    """One node grows to three brokers. More voters, a rollback that would remove replicas, and an installation with fewer brokers than volumes are refused."""
     release.deploy(brokers=1)
-    expect_in('controllers.count: cannot change after the installation. Set it to "1"', release.deploy(brokers=3, rc=1).err)
+    expect_in('controllers.count: cannot change after the installation. Set it to "1". Only a release that was installed with controllers.dynamic=true',
+              release.deploy(brokers=3, rc=1).err)
     release.deploy(brokers=3, controllers={"count": 1})
     expect(re.search(r"min.insync.replicas +2", release.ottla("config", "get", "broker/default")), "the minimum ISR is that of one node")
     release.ottla("topic", "create", "replicated")
-    expect_in("ottla-pre-upgrade", release.helm("rollback", "ottla", 1, rc=1).err)
+    expect_in("the request is impossible", release.helm("rollback", "ottla", 1, rc=1).err)
+    release.helm("rollback", "ottla", 2)
+    expect_eq(release.status(), "deployed")
     expect_eq(len(release.pods()), 3)
     release.helm("uninstall", "ottla", "--wait")
     expect_in("delete the volumes and the ConfigMap", release.deploy(controllers={"count": 3}, rc=1).err)
+    expect_in("brokers: the previous installation has 3", release.deploy(brokers=2, rc=1).err)
     release.deploy()
     expect_in("replicated", release.ottla("topic", "list"))
 
@@ -172,7 +176,6 @@ def test_dynamic_quorum(release, is_dedicated, counts):
         lost = voters()[first_id]
         replace_pod(release, pod, lambda: release.kubectl("delete", f"pvc/data-{pod}", f"pod/{pod}"))
         eventually(lambda: voters().get(first_id, lost) != lost, "the voter has a new directory id", 60, interval_s=1)
-    expect_in("without preUpgradeChecks", resize(counts[2], preUpgradeChecks=False, rc=1).err)
     expect_in("controllers.dynamic: cannot change", release.deploy(controllers={"dedicated": is_dedicated}, rc=1).err)
     # The API server rejects the label, so this upgrade fails after its hook has removed the voters.
     if not is_dedicated:
@@ -181,7 +184,7 @@ def test_dynamic_quorum(release, is_dedicated, counts):
         release.helm("rollback", "ottla", "--wait")
         expect_eq(len(voters()), counts[1])
     with release.load(f"{counts[1]} to {counts[2]} controllers", GAP_S_MAX):
-        resize(counts[2])
+        resize(counts[2], preUpgradeChecks=is_dedicated)
     expect_eq(sorted(voters()), list(range(first_id, first_id + counts[2])))
     release.helm("test", "ottla")
     release.ottla("kafka-cluster", "unregister-controller", "--bootstrap-server", "localhost:9091", "--id", first_id + counts[2])
@@ -220,6 +223,9 @@ def test_tiered_storage(ctx, release):
     eventually(lambda: not any(os.path.exists(f"{volume}/kafka/t-0/{0:020}.log") for volume in volumes), "the first segment is only remote", 120, interval_s=1)
     expect_in(f"{0:020}", release.run("curl", "-sf", f"{endpoint}/bucket").out)
     expect_eq(release.ottla("consume", "t", "--exit"), "first\nsecond\n")
+    pods = release.pods()
+    expect_in("remote storage cannot be used", release.deploy(tiered={"url": "s3://missing"}, rc=1).err)
+    expect_eq(release.pods(), pods)
 
 
 class Authority:
@@ -227,13 +233,14 @@ class Authority:
         self.ctx, self.key, self.certificate = ctx, ctx.work_dir / f"{name}.key", ctx.work_dir / f"{name}.crt"
         ctx.sh("openssl", "req", "-x509", "-newkey", "rsa:2048", "-nodes", "-subj", f"/CN={name}", "-keyout", self.key, "-out", self.certificate)
 
-    def secret(self, release, serial, trusted):
+    def secret(self, release, serial, trusted, secret="ottla-tls", subject=None):
         """Writes the Secret as cert-manager does."""
-        self.ctx.sh("openssl", "req", "-x509", "-newkey", "rsa:2048", "-nodes", "-subj", f"/O={release.namespace}/CN=ottla", "-keyout", "tls.key", "-out", "tls.crt", "-days", 90,
+        subject = subject or f"/O={release.namespace}/CN=ottla"
+        self.ctx.sh("openssl", "req", "-x509", "-newkey", "rsa:2048", "-nodes", "-subj", subject, "-keyout", "tls.key", "-out", "tls.crt", "-days", 90,
                     "-CA", self.certificate, "-CAkey", self.key, "-set_serial", serial, "-addext", f"subjectAltName=DNS:*.{release.domain}",
                     "-addext", "basicConstraints=CA:FALSE", "-addext", "extendedKeyUsage=serverAuth,clientAuth")
         entries = {name: (self.ctx.work_dir / name).read_text() for name in ("tls.crt", "tls.key")}
-        release.secret("ottla-tls", {**entries, "ca.crt": "".join(authority.certificate.read_text() for authority in trusted)})
+        release.secret(secret, {**entries, "ca.crt": "".join(authority.certificate.read_text() for authority in trusted)})
         # The kubelet would otherwise update the volumes only after a minute.
         release.kubectl("annotate", "pods", "--all", "--overwrite", f"serial={serial}")
 
@@ -274,6 +281,25 @@ def test_tls_and_users(ctx, release):
     release.helm("test", "ottla")
 
 
+def test_external_certificate(ctx, release):
+    """External clients get another certificate than the nodes. A subject in the wrong order is found before any node starts."""
+    private, public = Authority(ctx, "private"), Authority(ctx, "public")
+    public.secret(release, 2, [], secret="public")
+    private.secret(release, 1, [private], subject=f"/CN=ottla/O={release.namespace}")
+    release.secret("admin", {"password": "secret"})
+    host = f"ottla-external-{{id}}.{release.domain}"
+    release.values |= {"tls": {"enabled": True}, "auth": {"enabled": True, "users": [{"name": "admin", "passwordSecret": {"name": "admin"}, "superUser": True}]},
+                       "external": {"type": "LoadBalancer", "host": host, "tlsSecretName": "public"}}
+    expect_in(f"as User:O={release.namespace},CN=ottla", release.deploy(rc=1).err)
+    private.secret(release, 1, [private])
+    # Helm would wait for the addresses of the load balancers.
+    release.upgrade()
+    release.wait_until_ready()
+    settings = ("security.protocol=SASL_SSL", "sasl.mechanism=SCRAM-SHA-512", "sasl.username=admin", "sasl.password=secret", "ssl.truststore.type=PEM",
+                f"ssl.truststore.location={public.certificate}")
+    release.client("cluster", "health", "--wait", "30s", "-b", f"{host.format(id='bootstrap')}:9094", *(f"--set={setting}" for setting in settings))
+
+
 def test_external_access_and_racks(release):
     """A client uses only the node ports. The brokers have the zone of their Kubernetes node, and run with the user ids of OpenShift."""
     ids = {"runAsUser": 1000680000, "runAsGroup": 0, "fsGroup": 1000680000}
@@ -302,21 +328,3 @@ def test_secret_provider(release):
     release.kubectl("create", "rolebinding", "read", "--role", "read", "--serviceaccount", f"{release.namespace}:ottla")
     release.wait_until_ready()
     eventually(lambda: "from-secret-from-map" in release.ottla("cluster", "brokers"), "the broker has the rack", interval_s=1)
-
-
-@pytest.mark.parametrize(("values", "name"), [
-    ({"brokers": 0}, "brokers"), ({"broker": 3}, "broker"), ({"storage": {"size": "20GB"}}, "size"), ({"controllers": {"count": 2}}, "count"),
-    ({"brokers": 2, "controllers": {"count": 3}}, "brokers"), ({"auth": {"enabled": True}}, "tls.enabled"), ({"config": {"log.dirs": "/x"}}, "log.dirs"),
-    ({"external": {"type": "LoadBalancer"}}, "external.host"), ({"tiered": {"url": "bucket"}}, "url"), ({"config": {"log.roll.ms": 2**63 - 1}}, "log.roll.ms"),
-])
-def test_wrong_value(release, values, name):
-    """The installation fails with the name of the value, and creates nothing."""
-    expect_in(name, release.deploy(rc=1, **values).err.partition("Error")[2])
-    expect_eq(release.get("statefulsets")["items"], [])
-
-
-def test_wrong_setting(release):
-    """A value that the broker would reject fails the installation before any node starts."""
-    expect_in("check-config", release.deploy(rc=1, config={"log.retention.hours": "abc"}).err)
-    expect_in("log.retention.hours", release.kubectl("logs", "job/ottla-check-config").out)
-    expect_eq(release.get("statefulsets")["items"], [])

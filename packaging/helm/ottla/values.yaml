@@ -7,10 +7,18 @@ image:
   pullPolicy: IfNotPresent
   pullSecrets: []
 
+# The chart uses imageRegistry, which replaces the host in image.repository, imagePullSecrets, and storageClass or defaultStorageClass.
+global: {}
+
+# Fixed. The name of the resources, called NAME below. Default: derived from the name of the release.
+fullnameOverride: ""
+# Labels of all resources and pods, except for the volumes.
+commonLabels: {}
+
 # Number of brokers. New ones are filled, and an upgrade first moves all replicas off those that it removes.
 brokers: 3
 
-# Whether an upgrade checks `config`, requires a healthy cluster, and drains the brokers that it removes. Disable it only to repair a cluster.
+# Whether a Job checks the values, and whether an upgrade that restarts ready pods requires a healthy cluster. Disable it only to repair a cluster.
 preUpgradeChecks: true
 
 controllers:
@@ -20,10 +28,14 @@ controllers:
   dynamic: false
   # Fixed. Whether the controllers have their own pods. Otherwise, the first brokers are also controllers.
   dedicated: false
-  # These two apply to dedicated controllers.
+  # The following values apply to dedicated controllers.
   resources:
     requests: {cpu: 50m, memory: 128Mi}
   storageSize: 5Gi
+  # Default: the values of the brokers.
+  nodeSelector: {}
+  tolerations: []
+  affinity: {}
 
 # Fixed. Default: derived from the namespace and the name of the release.
 clusterId: ""
@@ -34,12 +46,25 @@ config: {}
 # Additional variables of the nodes, such as the credentials of tiered storage.
 env: []
 envFrom: []
+# Additional files of the nodes, such as a certificate authority or the keys of tiered storage. The Job that checks the values mounts them too.
+extraVolumes: []
+extraVolumeMounts: []
+# Additional containers in the pods of the nodes.
+sidecars: []
+
+# Each installation, upgrade and rollback creates those of these topics that do not exist. It neither changes nor deletes a topic.
+#   - {name: orders, partitions: 6, replicationFactor: 3, config: {retention.ms: 7d}}
+topics: []
 
 # Fixed. README.md describes how to enlarge a volume.
 storage:
   size: 20Gi
-  # Default: the default StorageClass.
+  # Default: the class in `global`, or else the default StorageClass.
   className: ""
+  # Number of volumes of each broker. Each has the size above, and is a log directory.
+  volumes: 1
+  # Stores the data in an emptyDir, which is lost with its pod. For tests.
+  ephemeral: false
 
 # The page cache counts towards a memory limit, so a low limit makes consumers read from the disk.
 # Searches in the console can add up to 512 MiB; see ottla.console.memory.bytes in docs/operating/console-limits.md.
@@ -57,8 +82,15 @@ tls:
   issuerRef: {}
 
 auth:
-  # Clients log in with SCRAM, and need ACLs. Requires tls.enabled.
+  # Clients log in with SCRAM, and need ACLs. Requires either tls.enabled or nodePasswordSecret. Fixed without tls.enabled.
   enabled: false
+  # Without TLS, the password with which the nodes log in to each other, for example {name: nodes, key: password}.
+  nodePasswordSecret: {}
+  # With jwksUrl, clients can also log in with OAUTHBEARER. The subject of a token is the name of its user, which needs no passwordSecret.
+  oauth:
+    jwksUrl: ""
+    issuer: ""
+    audience: ""
   # Each installation and upgrade sets these passwords and adds these ACLs. It removes neither users nor ACLs.
   #   - name: app
   #     passwordSecret: {name: app, key: password}
@@ -74,6 +106,10 @@ external:
   host: ""
   # With NodePort, the port of the bootstrap Service. Broker N uses this port plus 1 plus N.
   nodePort: 30092
+  # With LoadBalancer, the address ranges of the clients. Required without auth.enabled.
+  loadBalancerSourceRanges: []
+  # A Secret with tls.crt and tls.key for the external clients, for example from a public authority. Default: the certificate of the nodes.
+  tlsSecretName: ""
   # Annotations of the Services. {id} stands for the id of the broker, or for "bootstrap".
   annotations: {}
 
@@ -115,6 +151,7 @@ networkPolicy:
   metrics: []
 
 # The pods of the Jobs that run before and after an upgrade. With a service mesh, disable its sidecar here.
+# Also repeat the labels and annotations that give the nodes their credentials.
 hooks:
   podLabels: {}
   podAnnotations: {}
@@ -122,6 +159,9 @@ hooks:
     requests: {cpu: 10m, memory: 32Mi}
 
 serviceAccount:
+  create: true
+  # Default: NAME.
+  name: ""
   annotations: {}
 
 podAnnotations: {}
@@ -136,7 +176,11 @@ podSecurityContext:
   seccompProfile: {type: RuntimeDefault}
 # "preferred" or "required": whether the pods must run on different Kubernetes nodes.
 antiAffinity: preferred
+# A podAntiAffinity in this value replaces antiAffinity.
+affinity: {}
 nodeSelector: {}
 tolerations: []
 priorityClassName: ""
 terminationGracePeriodSeconds: 120
+# With the type OnDelete, an upgrade restarts no pod.
+updateStrategy: {type: RollingUpdate}

@@ -81,6 +81,15 @@ pub struct Grant {
     host: String,
 }
 
+impl Grant {
+    pub fn validate(&self) -> Result<(), CommandError> {
+        for resource in &self.resources {
+            parse_operations(&self.operations, resource.resource_type).map_err(CommandError::Usage)?;
+        }
+        Ok(())
+    }
+}
+
 #[derive(Args)]
 pub struct Removal {
     /// User name; "any" stands for all users.

@@ -151,6 +151,21 @@ impl Command {
         CommandError::report(result, &permissions)
     }
 
+    /// Checks the operations of a new ACL and the password file of a new user, without a connection to the cluster.
+    pub fn validate(&self) -> Result<(), CommandError> {
+        match self {
+            Self::Acl(Noun {
+                verb: acl::Verb::Allow(grant),
+                ..
+            }) => grant.validate(),
+            Self::User(Noun {
+                verb: user::Verb::Create { options, .. },
+                ..
+            }) => options.validate(),
+            _ => Ok(()),
+        }
+    }
+
     /// Describes the ACLs that the command requires, in the terms of `ottla acl`. The errors of brokers do not name them.
     fn permissions(&self) -> String {
         let fixed = match self {

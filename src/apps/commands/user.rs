@@ -71,6 +71,13 @@ pub struct PasswordOptions {
     password_file: Option<PathBuf>,
 }
 
+impl PasswordOptions {
+    pub fn validate(&self) -> Result<(), CommandError> {
+        let password = self.password_file.as_deref().map(password::read_file);
+        password.transpose().map(drop)
+    }
+}
+
 #[derive(Serialize)]
 struct Row {
     name: String,

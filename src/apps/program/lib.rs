@@ -4,6 +4,7 @@
 
 mod completion;
 mod guesses;
+mod helm_hook;
 mod kafka_names;
 mod man;
 mod server_stop;
@@ -65,6 +66,7 @@ pub fn main() -> ExitCode {
         Command::Completion(arguments) => completion::print_script(&arguments),
         Command::Complete(arguments) => completion::complete(arguments),
         Command::Strimzi(command) => strimzi::run(&command),
+        Command::HelmHook(hook) => helm_hook::run(&hook),
         Command::Man(arguments) => man::run(&arguments),
         Command::Version => {
             let build = if cfg!(debug_assertions) {
@@ -200,6 +202,9 @@ enum Command {
     /// Run a node in a pod of Strimzi. The scripts of the image ottla:strimzi call this.
     #[command(hide = true, subcommand)]
     Strimzi(strimzi::Strimzi),
+    /// Run the steps of a Job of the Helm chart.
+    #[command(hide = true)]
+    HelmHook(helm_hook::HelmHook),
     /// Write the man pages into a directory.
     Man(man::Man),
     /// Print the version.

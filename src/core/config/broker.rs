@@ -250,6 +250,11 @@ impl BrokerConfig {
         &self.notices.security
     }
 
+    /// The unknown settings, each with its location and a similar key if there is one.
+    pub fn unknown_settings(&self) -> &[String] {
+        &self.notices.unknown
+    }
+
     /// Returns a line that lists the settings of components that only Apache Kafka has.
     pub fn ignored_settings_note(&self) -> Option<&str> {
         self.notices.remark.as_deref()

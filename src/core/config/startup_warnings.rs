@@ -23,6 +23,7 @@ pub(super) struct StartupWarnings {
     pub remark: Option<String>,
     /// The `warnings` about authentication and encryption.
     pub security: Vec<String>,
+    pub unknown: Vec<String>,
 }
 
 impl StartupWarnings {
@@ -85,6 +86,7 @@ pub(super) fn of(originals: &BTreeMap<String, OriginalValue>) -> StartupWarnings
         warnings,
         remark,
         security: Vec::new(),
+        unknown,
     }
 }
 

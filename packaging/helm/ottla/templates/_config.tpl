@@ -8,14 +8,6 @@
 {{- toString $value | replace "\\" "\\\\" | replace "\n" "\\n" }}
 {{- end }}
 
-{{/* The value `config` as environment variables. They are part of the pod template, so a wrong setting reaches only the pods that the rollout has replaced. */}}
-{{- define "ottla.configVariables" -}}
-{{- range $key, $value := .Values.config }}
-- name: KAFKA_{{ $key | replace "_" "__" | replace "-" "___" | replace "." "_" | upper }}
-  value: {{ include "ottla.value" (dict "key" $key "value" $value) | replace "$(" "$$(" | quote }}
-{{- end }}
-{{- end }}
-
 {{- define "ottla.minInSyncReplicas" -}}
 {{ ternary 2 1 (ge (int .Values.brokers) 3) }}
 {{- end }}
@@ -31,7 +23,8 @@ whose change would otherwise restart all pods. */}}
 {{- $voters = append $voters (printf "%s@%s.%s:9090" .id .pod $domain) }}
 {{- end }}{{ end }}
 {{- $internal := ternary "SSL" "PLAINTEXT" $values.tls.enabled }}
-{{- $client := ternary "SASL_SSL" $internal $values.auth.enabled }}
+{{- $client := ternary (print "SASL_" $internal) $internal $values.auth.enabled }}
+{{- if $values.auth.nodePasswordSecret }}{{ $internal = $client }}{{ end }}
 {{- $roles := list }}{{ $listeners := list }}{{ $advertised := list }}
 {{- if $node.broker }}
 {{- $roles = list "broker" }}
@@ -62,19 +55,20 @@ listeners: {{ join "," $listeners | quote }}
 advertised.listeners: {{ join "," $advertised | quote }}
 listener.security.protocol.map: CONTROLLER:{{ $internal }},INTERNAL:{{ $internal }},CLIENT:{{ $client }},EXTERNAL:{{ $client }}
 {{- /* Apache Kafka rejects the directory lost+found of a volume. */}}
-log.dirs: /data/kafka
+log.dirs: /{{ include "ottla.dataVolumes" . | fromJsonArray | join "/kafka,/" }}/kafka
 config.providers: env,node
 config.providers.env.class: org.apache.kafka.common.config.provider.EnvVarConfigProvider
 config.providers.node.class: ottla.KubernetesNodeConfigProvider
 ottla.probe.listeners: ":9645"
 ottla.metrics.listeners: ":9404"
-ottla.console.listeners: {{ ternary ":9644" "" (and $node.broker $values.console.enabled) | quote }}
+{{- /* A login needs TLS, from the console or from a trusted proxy, or a loopback address, which `kubectl port-forward` reaches. */}}
+{{- $isLocal := and $values.auth.enabled (not $values.tls.enabled) (not $values.console.trustedProxies) }}
+ottla.console.listeners: {{ ternary (ternary "localhost:9644" ":9644" $isLocal) "" (and $node.broker $values.console.enabled) | quote }}
 {{- if and $node.broker $values.console.enabled }}
 {{- $console := printf "%s-console" (include "ottla.name" $root) }}
 ottla.console.allowed.hosts: {{ list (printf "%s.%s" $console $domain) (printf "%s.%s.svc" $console $root.Release.Namespace) $values.console.ingress.host | compact | join "," }}
 ottla.console.trusted.proxies: {{ join "," $values.console.trustedProxies | quote }}
-{{- /* A login needs TLS, from the console or from a trusted proxy. */}}
-{{- if and $values.auth.enabled (not $values.console.trustedProxies) }}
+{{- if and $values.auth.enabled $values.tls.enabled (not $values.console.trustedProxies) }}
 ottla.console.tls.listener: CLIENT
 {{- else if and $values.tls.enabled (not $values.auth.enabled) }}
 ottla.console.principal: User:ANONYMOUS
@@ -88,16 +82,38 @@ ssl.truststore.location: /tls/ca.crt
 ssl.allow.san.changes: true
 listener.name.internal.ssl.client.auth: required
 listener.name.controller.ssl.client.auth: required
+{{- if and $node.broker $values.external.tlsSecretName }}
+listener.name.external.ssl.keystore.location: /external-tls
+{{- end }}
 {{- end }}
 {{- if $values.auth.enabled }}
 {{- $superUsers := list (printf "User:%s" ($values.tls.subject | default (printf "CN=%s,O=%s" (include "ottla.name" $root) $root.Release.Namespace))) }}
+{{- if $values.auth.nodePasswordSecret }}
+{{- $superUsers = list "User:ottla-node" }}
+sasl.mechanism.inter.broker.protocol: PLAIN
+sasl.mechanism.controller.protocol: PLAIN
+listener.name.internal.sasl.enabled.mechanisms: PLAIN
+listener.name.controller.sasl.enabled.mechanisms: PLAIN
+{{- end }}
 {{- range $values.auth.users }}{{ if .superUser }}{{ $superUsers = append $superUsers (printf "User:%s" .name) }}{{ end }}{{ end }}
 authorizer.class.name: org.apache.kafka.metadata.authorizer.StandardAuthorizer
 super.users: {{ join ";" $superUsers | quote }}
-sasl.enabled.mechanisms: SCRAM-SHA-256,SCRAM-SHA-512
-{{- range $listener := list "client" "external" }}{{ range list "scram-sha-256" "scram-sha-512" }}
+{{- $oauth := $values.auth.oauth | default dict }}
+sasl.enabled.mechanisms: SCRAM-SHA-256,SCRAM-SHA-512{{ if $oauth.jwksUrl }},OAUTHBEARER{{ end }}
+{{- range $listener := list "client" "external" }}
+{{- range list "scram-sha-256" "scram-sha-512" }}
 listener.name.{{ $listener }}.{{ . }}.sasl.jaas.config: org.apache.kafka.common.security.scram.ScramLoginModule required;
-{{- end }}{{ end }}
+{{- end }}
+{{- if $oauth.jwksUrl }}
+listener.name.{{ $listener }}.oauthbearer.sasl.jaas.config: org.apache.kafka.common.security.oauthbearer.OAuthBearerLoginModule required;
+listener.name.{{ $listener }}.oauthbearer.sasl.server.callback.handler.class: org.apache.kafka.common.security.oauthbearer.OAuthBearerValidatorCallbackHandler
+{{- end }}
+{{- end }}
+{{- if $oauth.jwksUrl }}
+sasl.oauthbearer.jwks.endpoint.url: {{ quote $oauth.jwksUrl }}
+sasl.oauthbearer.expected.issuer: {{ required "auth.oauth.issuer: is required with jwksUrl" $oauth.issuer | quote }}
+sasl.oauthbearer.expected.audience: {{ required "auth.oauth.audience: is required with jwksUrl" $oauth.audience | quote }}
+{{- end }}
 {{- end }}
 {{- if $values.tiered.url }}
 remote.log.storage.system.enable: true
@@ -110,7 +126,7 @@ ottla.tiered.url: {{ $values.tiered.url | quote }}
 {{/* The server.properties of `.node`. */}}
 {{- define "ottla.serverProperties" -}}
 {{- $managed := include "ottla.managed" . | fromYaml }}
-{{- range keys .root.Values.config }}{{ if hasKey $managed . }}
+{{- range keys (.root.Values.config | default dict) }}{{ if hasKey $managed . }}
 {{- fail (printf "config: the chart sets %s from its other values" .) }}
 {{- end }}{{ end }}
 {{- $replicas := min 3 .root.Values.brokers }}
@@ -134,5 +150,11 @@ ssl.keystore.type=PEM
 ssl.keystore.location=/tls
 ssl.truststore.type=PEM
 ssl.truststore.location=/tls/ca.crt
+{{- else if .Values.auth.enabled }}
+security.protocol=SASL_PLAINTEXT
+config.providers=env
+config.providers.env.class=org.apache.kafka.common.config.provider.EnvVarConfigProvider
+sasl.mechanism=PLAIN
+sasl.jaas.config=org.apache.kafka.common.security.plain.PlainLoginModule required username="ottla-node" password="${env:NODE_PASSWORD}";
 {{- end }}
 {{- end }}

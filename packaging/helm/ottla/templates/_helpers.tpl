@@ -1,5 +1,9 @@
 {{- define "ottla.name" -}}
-{{ ternary .Release.Name (printf "%s-%s" .Release.Name .Chart.Name) (contains .Chart.Name .Release.Name) }}
+{{ .Values.fullnameOverride | default (ternary .Release.Name (printf "%s-%s" .Release.Name .Chart.Name) (contains .Chart.Name .Release.Name)) }}
+{{- end }}
+
+{{- define "ottla.serviceAccount" -}}
+{{ (.Values.serviceAccount).name | default (include "ottla.name" .) }}
 {{- end }}
 
 {{- define "ottla.domain" -}}
@@ -15,6 +19,10 @@ app.kubernetes.io/instance: {{ .Release.Name | quote }}
 {{ include "ottla.selector" . }}
 app.kubernetes.io/version: {{ .Chart.AppVersion | quote }}
 app.kubernetes.io/managed-by: {{ .Release.Service }}
+{{- range $key, $value := .Values.commonLabels }}
+{{- if regexMatch "^app.kubernetes.io/(name|instance|version|managed-by|component)$" $key }}{{ fail (printf "commonLabels: the chart sets %s" $key) }}{{ end }}
+{{ quote $key }}: {{ quote $value }}
+{{- end }}
 {{- end }}
 
 {{/* The number of voters. */}}
@@ -47,28 +55,42 @@ app.kubernetes.io/managed-by: {{ .Release.Service }}
 {{- toJson $nodes }}
 {{- end }}
 
-{{- define "ottla.container" -}}
-image: {{ printf "%s:%s" .Values.image.repository (.Values.image.tag | default .Chart.AppVersion) | quote }}
-imagePullPolicy: {{ .Values.image.pullPolicy }}
-terminationMessagePolicy: FallbackToLogsOnError
-securityContext:
-  allowPrivilegeEscalation: false
-  readOnlyRootFilesystem: true
-  capabilities: {drop: [ALL]}
+{{/* The StatefulSets as JSON, each with one of its nodes. All brokers are in one StatefulSet, also those that are controllers. Two StatefulSets would restart two
+brokers at the same time. */}}
+{{- define "ottla.statefulSets" -}}
+{{- $name := include "ottla.name" . }}
+{{- $nodes := include "ottla.nodes" . | fromJsonArray }}
+{{- $sets := list (dict "name" $name "replicas" .Values.brokers "size" .Values.storage.size "sample" (first $nodes)) }}
+{{- if .Values.controllers.dedicated }}
+{{- $sample := index $nodes (int .Values.brokers) }}
+{{- $sets = append $sets (dict "name" (printf "%s-controller" $name) "replicas" (include "ottla.controllers" .) "size" .Values.controllers.storageSize "sample" $sample) }}
+{{- end }}
+{{- toJson $sets }}
 {{- end }}
 
-{{- define "ottla.pod" -}}
-enableServiceLinks: false
-securityContext: {{ toJson .Values.podSecurityContext }}
-imagePullSecrets: {{ toJson .Values.image.pullSecrets }}
-nodeSelector: {{ toJson .Values.nodeSelector }}
-tolerations: {{ toJson .Values.tolerations }}
-{{- with .Values.priorityClassName }}
-priorityClassName: {{ . }}
+{{/* The commands that create the users, ACLs and topics, as JSON. */}}
+{{- define "ottla.provisioning" -}}
+{{- $commands := list }}
+{{- range $user := .Values.auth.users }}
+{{- with .passwordSecret }}
+{{- $commands = append $commands (list "user" "create" $user.name "--replace" "--password-file" (printf "/passwords/%s/%s" .name (.key | default "password"))) }}
 {{- end }}
+{{- range .allow }}{{ $commands = append $commands (concat (list "acl" "allow" $user.name) (splitList " " .)) }}{{ end }}
+{{- end }}
+{{- range .Values.topics }}
+{{- $create := list "topic" "create" .name "--if-not-exists" }}
+{{- with .partitions }}{{ $create = append $create (printf "--partitions=%d" (int .)) }}{{ end }}
+{{- with .replicationFactor }}{{ $create = append $create (printf "--replication-factor=%d" (int .)) }}{{ end }}
+{{- range $key, $value := .config }}
+{{- $create = append $create (printf "--topic-config=%s=%s" $key (include "ottla.value" (dict "key" $key "value" $value))) }}
+{{- end }}
+{{- $commands = append $commands $create }}
+{{- end }}
+{{- toJson $commands }}
 {{- end }}
 
-{{/* The values whose change would break the quorum. */}}
+{{/* The values whose change would break the cluster. A value that is added here must be omitted while it has its default, so that the selectors of
+installed releases stay the same. */}}
 {{- define "ottla.fixed" -}}
 {{ if .Values.controllers.dynamic -}}
 controllers.dynamic: "true"
@@ -78,4 +100,13 @@ controllers.count: {{ include "ottla.controllers" . | quote }}
 controllers.dedicated: {{ .Values.controllers.dedicated | quote }}
 clusterId: {{ include "ottla.clusterId" . | quote }}
 tls.enabled: {{ .Values.tls.enabled | quote }}
+{{- if and .Values.auth.enabled (not .Values.tls.enabled) }}
+auth.enabled: "true"
+{{- end }}
+{{- if .Values.storage.ephemeral }}
+storage.ephemeral: "true"
+{{- end }}
+{{- if gt (int .Values.storage.volumes) 1 }}
+storage.volumes: {{ .Values.storage.volumes | quote }}
+{{- end }}
 {{- end }}

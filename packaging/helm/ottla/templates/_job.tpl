@@ -1,8 +1,9 @@
-{{/* A hook that runs `.commands` one after the other. The image has no shell, so each command is a container. A command is a dict with
-a name, the arguments of ottla, and optionally a Secret that is mounted at /secret. With `.settings`, the commands get these broker settings in
-place of the files of a client, which do not exist before the installation. */}}
+{{/* A hook that runs `.steps` with `ottla helm-hook`, which defines their fields. With `.node`, it has the settings, variables and files of that node.
+The ConfigMap and the Secrets are optional: a step then names the missing file, whereas a pod that cannot start only causes a timeout. */}}
 {{- define "ottla.job" -}}
-{{- $root := .root }}{{ $commands := .commands }}{{ $settings := .settings }}{{ $hooks := $root.Values.hooks | default dict }}
+{{- $root := .root }}{{ $values := $root.Values }}{{ $hooks := $values.hooks | default dict }}
+{{- $secrets := list }}
+{{- if .passwords }}{{ range $values.auth.users }}{{ with .passwordSecret }}{{ $secrets = append $secrets .name | uniq }}{{ end }}{{ end }}{{ end }}
 ---
 apiVersion: batch/v1
 kind: Job
@@ -11,60 +12,49 @@ metadata:
   namespace: {{ $root.Release.Namespace | quote }}
   labels: {{- include "ottla.labels" $root | nindent 4 }}
   annotations:
-    helm.sh/hook-weight: {{ ternary "0" "-1" (empty $settings) | quote }}
+    helm.sh/hook-weight: {{ .weight | default 0 | quote }}
     helm.sh/hook: {{ .events }}
     helm.sh/hook-output-log-policy: hook-failed
     helm.sh/hook-delete-policy: before-hook-creation,hook-succeeded
 spec:
-  backoffLimit: {{ .retries }}
+  backoffLimit: {{ .retries | default 0 }}
   template:
     metadata:
-      labels:
-        {{- include "ottla.selector" $root | nindent 8 }}
-        app.kubernetes.io/component: {{ .name }}
-        {{- with $hooks.podLabels }}{{ toYaml . | nindent 8 }}{{ end }}
+      {{- $selector := include "ottla.selector" $root | fromYaml }}
+      labels: {{ merge (dict "app.kubernetes.io/component" .name) $selector ($hooks.podLabels | default dict) ($values.commonLabels | default dict) | toJson }}
       annotations: {{ $hooks.podAnnotations | default dict | toJson }}
     spec:
-      {{- include "ottla.pod" $root | nindent 6 }}
+      {{- include "ottla.pod" (dict "root" $root "own" dict) | nindent 6 }}
+      affinity: {{ pick ($values.affinity | default dict) "nodeAffinity" | toJson }}
       restartPolicy: Never
+      terminationGracePeriodSeconds: 1
+      {{- if .serviceAccount }}
+      serviceAccountName: {{ include "ottla.serviceAccount" $root }}
+      {{- end }}
       automountServiceAccountToken: false
-      {{- range $field, $part := dict "initContainers" (initial $commands) "containers" (list (last $commands)) }}
-      {{- if $part }}
-      {{ $field }}:
-        {{- range $part }}
-        - name: {{ .name }}
+      containers:
+        - name: ottla
           {{- include "ottla.container" $root | nindent 10 }}
-          args: {{ toJson .args }}
+          args:
+            - helm-hook
+            {{- range .steps }}
+            - {{ toJson . | replace "$" "$$" | toJson }}
+            {{- end }}
           resources: {{ $hooks.resources | default dict | toJson }}
-          {{- if $settings }}
-          env: {{- include "ottla.configVariables" (dict "Values" (dict "config" $settings)) | trim | nindent 12 }}
-          volumeMounts:
-            - {name: data, mountPath: /data}
-          {{- else }}
           env:
-            - {name: OTTLA_CONFIG, value: /config/client.properties}
+            {{- include "ottla.clientVariables" $root | nindent 12 }}
+            {{- if .node }}
+            {{- include "ottla.nodeVariables" (dict "root" $root "properties" (include "ottla.serverProperties" .)) | nindent 12 }}
+          envFrom: {{ toJson $values.envFrom }}
+            {{- end }}
           volumeMounts:
-            - {name: config, mountPath: /config}
-            {{- if $root.Values.tls.enabled }}
-            - {name: tls, mountPath: /tls}
+            {{- include "ottla.mounts" . | nindent 12 }}
+            {{- range $index, $secret := $secrets }}
+            - {name: password-{{ $index }}, mountPath: /passwords/{{ $secret }}}
             {{- end }}
-            {{- if .secret }}
-            - {name: {{ .name }}, mountPath: /secret}
-            {{- end }}
-          {{- end }}
-        {{- end }}
-      {{- end }}
-      {{- end }}
       volumes:
-        {{- if $settings }}
-        - {name: data, emptyDir: {}}
-        {{- else }}
-        - {name: config, configMap: {name: {{ include "ottla.name" $root }}}}
-        {{- if $root.Values.tls.enabled }}
-        - {name: tls, secret: {secretName: {{ include "ottla.tlsSecret" $root }}}}
-        {{- end }}
-        {{- range $commands }}{{ if .secret }}
-        - {name: {{ .name }}, secret: {secretName: {{ .secret }}}}
-        {{- end }}{{ end }}
+        {{- include "ottla.volumes" (dict "root" $root "node" .node "isJob" true "waitsForCertificate" (contains "post-" .events)) | nindent 8 }}
+        {{- range $index, $secret := $secrets }}
+        - {name: password-{{ $index }}, secret: {secretName: {{ quote $secret }}, optional: true}}
         {{- end }}
 {{- end }}

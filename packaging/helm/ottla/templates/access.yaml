@@ -1,11 +1,13 @@
 {{- $name := include "ottla.name" . }}
+{{- if dig "create" true (.Values.serviceAccount | default dict) }}
 apiVersion: v1
 kind: ServiceAccount
 metadata:
-  name: {{ $name }}
+  name: {{ include "ottla.serviceAccount" . }}
   namespace: {{ $.Release.Namespace | quote }}
   labels: {{- include "ottla.labels" . | nindent 4 }}
-  annotations: {{ toJson .Values.serviceAccount.annotations }}
+  annotations: {{ toJson (.Values.serviceAccount).annotations }}
+{{- end }}
 {{- if .Values.rack.enabled }}
 ---
 apiVersion: rbac.authorization.k8s.io/v1
@@ -23,7 +25,7 @@ metadata:
   labels: {{- include "ottla.labels" . | nindent 4 }}
 roleRef: {apiGroup: rbac.authorization.k8s.io, kind: ClusterRole, name: {{ .Release.Namespace }}.{{ $name }}}
 subjects:
-  - {kind: ServiceAccount, name: {{ $name }}, namespace: {{ .Release.Namespace | quote }}}
+  - {kind: ServiceAccount, name: {{ include "ottla.serviceAccount" . }}, namespace: {{ .Release.Namespace | quote }}}
 {{- end }}
 {{- if .Values.tls.issuerRef }}
 ---
@@ -47,7 +49,7 @@ spec:
     {{- range include "ottla.nodes" . | fromJsonArray }}
     - {{ .pod }}.{{ include "ottla.domain" $ }}
     {{- end }}
-    {{- if ne .Values.external.type "None" }}
+    {{- if and (ne .Values.external.type "None") (not .Values.external.tlsSecretName) }}
     {{- $hosts := list (replace "{id}" "bootstrap" .Values.external.host) }}
     {{- range until (int .Values.brokers) }}{{ $hosts = append $hosts (replace "{id}" (toString .) $.Values.external.host) }}{{ end }}
     {{- if regexMatch "^[0-9.]+$" .Values.external.host }}

@@ -62,6 +62,9 @@ metadata:
   annotations: {{ toJson $.Values.external.annotations | replace "{id}" $id }}
 spec:
   type: {{ $.Values.external.type }}
+  {{- if eq $.Values.external.type "LoadBalancer" }}
+  loadBalancerSourceRanges: {{ toJson $.Values.external.loadBalancerSourceRanges }}
+  {{- end }}
   {{- if eq $index 0 }}
   selector: {{ toJson $brokers }}
   {{- else }}
