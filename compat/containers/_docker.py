@@ -65,6 +65,7 @@ def build(ctx, scratch, tools=None, strimzi=None, client="docker", buildkit=Fals
     context = ctx.work_dir / "context"
     shutil.copytree(ROOT / "docker", context / "docker")
     shutil.copy(ROOT / ".dockerignore", context)
+    shutil.copy(ROOT / "LICENSE", context)
     shutil.copy(binary or os.environ["OTTLA_BIN"], context / "ottla")
     # The host's network may be the only one that reaches Debian's packages.
     options = ("--network=host", "--force-rm", "-f", "docker/Dockerfile", "--build-arg", f"BASE={BASE}", "--build-arg", "BINARY=ottla")

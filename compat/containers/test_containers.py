@@ -10,8 +10,10 @@ import _docker
 import _programs
 import pytest
 from _docker import ROOT, SCRATCH, TOOLS, TOOLS_VERSIONED, logs, variables, volume
+from _zookeeper import ZooKeeper, write
 
 from harness import eventually, expect, expect_eq, expect_in, expect_match, expect_not_in
+from inter_node import PLAIN, SCRAM, Authority
 from ports import free_ports
 
 pytestmark = [pytest.mark.containers, pytest.mark.ottla]
@@ -27,7 +29,7 @@ NODE = {
     "CONTROLLER_QUORUM_VOTERS": "1@localhost:9093",
 }
 APACHE = {f"KAFKA_{name}": value for name, value in {**NODE, "OFFSETS_TOPIC_REPLICATION_FACTOR": 1, "HEAP_OPTS": "-Xmx1g"}.items()}
-BITNAMI = {f"KAFKA_CFG_{name}": value for name, value in NODE.items()}
+BITNAMI = {f"KAFKA_CFG_{name}": value for name, value in NODE.items() if name != "CONTROLLER_QUORUM_VOTERS"}
 SERVER = ("--bootstrap-server", "localhost:9092")
 
 
@@ -87,7 +89,88 @@ def test_confluent(ctx):
     options, command = ("-v", f"{volume(ctx)}:/var/lib/kafka/data", *variables(APACHE)), (TOOLS, "/etc/confluent/docker/run")
     keeps_records(ctx, "{}", *options, f"--env=CLUSTER_ID={CLUSTER_ID}", *command)
     refuses(ctx, CLUSTER_ID, *options, f"--env=CLUSTER_ID={OTHER_CLUSTER_ID}", *command)
-    refuses(ctx, "uses ZooKeeper", "--env=KAFKA_ZOOKEEPER_CONNECT=zookeeper:2181", *command)
+
+
+@pytest.mark.timeout(1800)
+def test_zookeeper(ctx):
+    """Replaces wurstmeister's image. A second broker with Confluent's scripts is refused, even if ZooKeeper is on localhost."""
+    zookeeper, (port,) = ZooKeeper(ctx, "3.9"), free_ports(1)
+    shared = ("--network=host", f"--env=KAFKA_ZOOKEEPER_CONNECT={zookeeper.address}")
+    settings = {"HOSTNAME_COMMAND": "echo localhost", "KAFKA_PORT": port, "KAFKA_CREATE_TOPICS": "first:2:1", "KAFKA_LOG4J_ROOT_LOGLEVEL": "WARN"}
+    container = start(ctx, *shared, "-v", f"{volume(ctx)}:/kafka", *variables(settings), TOOLS, "start-kafka.sh")
+    assert f"known as localhost:{port}" in logs(ctx, container)
+    assert logs(ctx, container).count("KAFKA_LOG4J_ROOT_LOGLEVEL") == 1
+    ottla(ctx, port, "produce", "first", "value")
+    eventually(lambda: inside(ctx, container, "test", "-d", "/kafka/kafka-logs/first-1"), "the second partition is on the volume")
+    inside(ctx, container, "cub", "zk-ready", zookeeper.address, 60)
+    refuses(ctx, "fewer than 2 brokers", *shared, TOOLS, "cub", "kafka-ready", 2, 1, "-b", f"localhost:{port}")
+    refuses(ctx, "has claimed this ZooKeeper", *shared, f"--env=CLUSTER_ID={CLUSTER_ID}", TOOLS, "/etc/confluent/docker/run")
+
+
+@pytest.mark.timeout(1800)
+@pytest.mark.parametrize(("variable", "option"), [("STORAGE_FORMAT_ARGS", "--initial-controllers "), ("KAFKA_INITIAL_CONTROLLERS", "")])
+def test_dynamic_quorum(ctx, variable, option):
+    """Three nodes form one cluster."""
+    nodes = dict(enumerate(zip(free_ports(3), free_ports(3), strict=True)))
+    voters = ",".join(f"{node}@localhost:{port}:{node}{CLUSTER_ID[1:]}" for node, (_, port) in nodes.items())
+    for node, (port, controller_port) in nodes.items():
+        settings = {"KAFKA_NODE_ID": node, "KAFKA_PROCESS_ROLES": "broker,controller", "KAFKA_CONTROLLER_LISTENER_NAMES": "CONTROLLER",
+                    "KAFKA_LISTENERS": f"PLAINTEXT://localhost:{port},CONTROLLER://localhost:{controller_port}", "KAFKA_CLUSTER_ID": CLUSTER_ID,
+                    "KAFKA_CONTROLLER_QUORUM_BOOTSTRAP_SERVERS": ",".join(f"localhost:{port}" for _, port in nodes.values())}
+        refuses(ctx, "STORAGE_FORMAT_ARGS", *variables(settings), TOOLS)
+        container = start(ctx, "--network=host", *variables({**settings, variable: option + voters}), TOOLS, ready="log directory")
+    inside(ctx, container, "cub", "kafka-ready", "-b", f"localhost:{port}", 3, 120)
+    status = inside(ctx, container, "kafka-metadata-quorum", "--bootstrap-server", f"localhost:{port}", "describe", "--status").out
+    assert expect_match(r"^CurrentVoters:.*", status)[0].count("directoryId") == 3
+
+
+@pytest.mark.timeout(1800)
+@pytest.mark.parametrize("kind", ["JKS", "PEM"])
+def test_bitnami_security(ctx, kind):
+    """Bitnami's variables for SASL and TLS, also between a broker and its controller."""
+    files, mounted = ctx.work_dir / "certs", "/opt/bitnami/kafka/config/certs"
+    files.mkdir()
+    authority = Authority(files, "node")
+    (files / "password").write_text("secret\n")
+    if kind == "PEM":
+        for name, source in (("keystore.pem", "node.crt"), ("keystore.key", "node.key"), ("truststore.pem", "node-ca.pem")):
+            (files / f"kafka.{name}").symlink_to(source)
+    else:
+        ctx.sh("openssl", "pkcs12", "-export", "-in", authority.key_store, "-out", files / "kafka.keystore.jks", "-passout", "pass:secret")
+        ctx.sh("keytool", "-importcert", "-noprompt", "-file", authority.trust_store, "-storetype", "JKS", "-keystore", files / "kafka.truststore.jks", "-storepass", "secret")
+    ctx.sh("chmod", "-R", "a+rX", files)
+    settings = {
+        **BITNAMI, "CLUSTER_ID": CLUSTER_ID, "KAFKA_CFG_ADVERTISED_LISTENERS": "CLIENT://localhost:9092,SSL://localhost:9094",
+        "KAFKA_CFG_LISTENERS": "CLIENT://:9092,CONTROLLER://localhost:9093,SSL://:9094", "KAFKA_CFG_INTER_BROKER_LISTENER_NAME": "CLIENT",
+        "KAFKA_CFG_LISTENER_SECURITY_PROTOCOL_MAP": "CLIENT:SASL_SSL,CONTROLLER:SASL_PLAINTEXT,SSL:SSL",
+        "KAFKA_CFG_SASL_MECHANISM_CONTROLLER_PROTOCOL": "PLAIN", "KAFKA_CFG_SASL_MECHANISM_INTER_BROKER_PROTOCOL": "SCRAM-SHA-256",
+        "KAFKA_CONTROLLER_PASSWORD": "for-controllers", "KAFKA_INTER_BROKER_PASSWORD": "for-brokers",
+        "KAFKA_CLIENT_USERS": "alice,bob", "KAFKA_CLIENT_PASSWORDS": "one,two",
+        "KAFKA_TLS_TYPE": kind, "KAFKA_CERTIFICATE_PASSWORD_FILE": f"{mounted}/password" if kind == "JKS" else "",
+    }
+    container = start(ctx, "-v", f"{files}:{mounted}:ro", *variables(settings), TOOLS)
+    settings |= {"KAFKA_NODE_ID": 2, "KAFKA_PROCESS_ROLES": "broker", "KAFKA_CFG_CONTROLLER_QUORUM_BOOTSTRAP_SERVERS": "localhost:9093",
+                 "KAFKA_LISTENERS": "CLIENT://:9095", "KAFKA_ADVERTISED_LISTENERS": "CLIENT://localhost:9095"}
+    start(ctx, f"--network=container:{container}", "-v", f"{files}:{mounted}:ro", *variables(settings), TOOLS)
+
+    def connects(port, client):
+        write(files / "client", {"ssl.truststore.type": "PEM", "ssl.truststore.location": f"{mounted}/node-ca.pem", **client})
+        return ctx.sh("docker", "exec", container, "kafka-topics", "--list", f"--bootstrap-server=localhost:{port}", f"--command-config={mounted}/client", rc=None).rc == 0
+    for mechanism, module in (("PLAIN", PLAIN), ("SCRAM-SHA-512", SCRAM)):
+        for password in ("one", "two"):
+            client = {"security.protocol": "SASL_SSL", "sasl.mechanism": mechanism, "sasl.jaas.config": f'{module} username="bob" password="{password}";'}
+            assert connects(9092, client) == (password == "two")
+    assert connects(9094, {"security.protocol": "SSL", "ssl.keystore.type": "PEM", "ssl.keystore.location": f"{mounted}/node.pem"})
+    assert not connects(9094, {"security.protocol": "SSL", "default.api.timeout.ms": 5000, "request.timeout.ms": 5000})
+
+
+@pytest.mark.timeout(1800)
+def test_console(ctx):
+    """The console allows changes only with the variable of the documented command."""
+    for options in ([], ["--env=KAFKA_OTTLA_CONSOLE_ANONYMOUS_CHANGES_ENABLE=true"]):
+        (port,) = free_ports(1)
+        start(ctx, "-p", f"127.0.0.1:{port}:9644", *options, SCRATCH, ready="is ready")
+        assert ('"read_only_reason":null' in ctx.sh("curl", "-sf", f"http://localhost:{port}/api/v1/session").out) == bool(options)
 
 
 @pytest.mark.timeout(1800)

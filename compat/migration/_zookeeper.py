@@ -59,11 +59,15 @@ class ZooKeeper(Beside):
             self.settings["zookeeper.set.acl"] = "true"
             own["authProvider.1"] = "org.apache.zookeeper.server.auth.SASLAuthenticationProvider"
         main = "org.apache.zookeeper.server.ZooKeeperServerMain"
-        command = java_command("-Xmx256m", *self.options, "-cp", f"{older_kafka(release)}/*", main, write(ctx.work_dir / "zoo.cfg", own))
-        with open(ctx.work_dir / "zookeeper.log", "wb") as log:
-            self.process = subprocess.Popen(command, stdout=log, stderr=log)
+        self.command = java_command("-Xmx256m", *self.options, "-cp", f"{older_kafka(release)}/*", main, write(ctx.work_dir / "zoo.cfg", own))
+        self.port, self.data_dir, self.log_path = port, own["dataDir"], ctx.work_dir / "zookeeper.log"
         ctx.processes.append(self)
-        eventually(lambda: not is_free(port), "ZooKeeper listens", timeout_s=60)
+        self.start()
+
+    def start(self):
+        with open(self.log_path, "ab") as log:
+            self.process = subprocess.Popen(self.command, stdout=log, stderr=log)
+        eventually(lambda: not is_free(self.port), "ZooKeeper listens", timeout_s=60)
 
 
 class Node(Broker):

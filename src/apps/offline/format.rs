@@ -7,7 +7,7 @@ use std::process::ExitCode;
 use anyhow::{Context, Result, anyhow, bail, ensure};
 use ottla_base::ids::uuid_from_string;
 use ottla_config::BrokerConfig;
-use ottla_kraft::format::{FormatError, FormatOptions, Formatted, InitialVoter, format, meta_copy};
+use ottla_kraft::format::{FormatOptions, Formatted, InitialVoter, format, meta_copy};
 
 use super::config;
 use super::system_error::explain;
@@ -20,13 +20,23 @@ pub struct Format {
     /// Cluster id, 22 characters as printed by `ottla random-uuid`.
     #[arg(long, short = 't')]
     cluster_id: String,
+    #[command(flatten)]
+    options: FormatArguments,
+    /// Print the initial metadata records, as `kafka-storage.sh` does.
+    #[arg(long, hide = true)]
+    print_bootstrap_metadata: bool,
+}
+
+// The optional arguments, which a container takes from variables. Clap would show a doc comment as the description of the command.
+#[derive(clap::Parser, Default)]
+pub struct FormatArguments {
     /// Make this controller the only voter of a new quorum. More voters can be added later.
     #[arg(long, short, group = "quorum")]
-    standalone: bool,
+    pub standalone: bool,
     /// Initial voters of a new quorum, as a comma-separated list of `id@host:port:directory-id`. Must be the same on
     /// every node.
     #[arg(long, short = 'I', group = "quorum")]
-    initial_controllers: Option<String>,
+    pub initial_controllers: Option<String>,
     /// Do not specify voters. Use this if the node joins an existing quorum.
     #[arg(long, short = 'N', group = "quorum")]
     no_initial_controllers: bool,
@@ -42,10 +52,26 @@ pub struct Format {
     /// Initial SCRAM credential, as `SCRAM-SHA-256=[name=alice,password=secret]`. Can be repeated. Only takes effect
     /// on the initial controllers of a new cluster.
     #[arg(long, short = 'S')]
-    add_scram: Vec<String>,
-    /// Print the initial metadata records, as `kafka-storage.sh` does.
-    #[arg(long, hide = true)]
-    print_bootstrap_metadata: bool,
+    pub add_scram: Vec<String>,
+}
+
+impl FormatArguments {
+    /// Returns whether the arguments state how a controller becomes part of a dynamic quorum.
+    pub fn has_quorum_option(&self) -> bool {
+        self.standalone || self.initial_controllers.is_some() || self.no_initial_controllers
+    }
+
+    /// Returns the options without initial voters.
+    fn to_options(&self, config: &BrokerConfig, cluster_id: String) -> Result<FormatOptions> {
+        let features = self.feature.iter().map(|text| parse_feature(text));
+        Ok(FormatOptions {
+            release_version: self.release_version.clone(),
+            features: features.collect::<Result<_, _>>()?,
+            scram: self.add_scram.clone(),
+            ignore_formatted: self.ignore_formatted,
+            ..options(config, cluster_id)
+        })
+    }
 }
 
 pub fn run(arguments: &Format) -> ExitCode {
@@ -62,13 +88,22 @@ pub fn run(arguments: &Format) -> ExitCode {
 }
 
 /// Formats the directories of a node that starts for the first time.
-pub fn format_new(config: &BrokerConfig, cluster_id: String) -> Result<Formatted, FormatError> {
-    let voter = standalone(config).filter(|_| config.voters.is_empty());
-    format(&FormatOptions {
-        initial_voters: voter.into_iter().collect(),
+pub fn format_new(
+    config: &BrokerConfig,
+    cluster_id: String,
+    arguments: &FormatArguments,
+) -> Result<Formatted> {
+    let initial_voters = if arguments.has_quorum_option() {
+        initial_voters(arguments, config)?
+    } else {
+        Vec::from_iter(standalone(config).filter(|_| config.voters.is_empty()))
+    };
+    let options = FormatOptions {
+        initial_voters,
         ignore_formatted: true,
-        ..options(config, cluster_id)
-    })
+        ..arguments.to_options(config, cluster_id)?
+    };
+    format(&options).map_err(explain)
 }
 
 /// Formats the directories that are not formatted yet, for a static quorum.
@@ -99,18 +134,14 @@ fn options(config: &BrokerConfig, cluster_id: String) -> FormatOptions {
     }
 }
 
-fn try_run(arguments: &Format) -> Result<Vec<String>> {
+fn try_run(command: &Format) -> Result<Vec<String>> {
     // Do not validate credentials and key stores here: their passwords may be available only to the service that runs
     // the node. Startup validates them.
-    let (config, _) = config::load_for_tool(arguments.config.as_deref())?;
-    let features = arguments.feature.iter().map(|text| parse_feature(text));
+    let (config, _) = config::load_for_tool(command.config.as_deref())?;
+    let arguments = &command.options;
     let options = FormatOptions {
         initial_voters: initial_voters(arguments, &config)?,
-        release_version: arguments.release_version.clone(),
-        features: features.collect::<Result<_, _>>()?,
-        scram: arguments.add_scram.clone(),
-        ignore_formatted: arguments.ignore_formatted,
-        ..options(&config, arguments.cluster_id.clone())
+        ..arguments.to_options(&config, command.cluster_id.clone())?
     };
     // Many scripts run this command before each start, and would never reach the start that reports a damaged file.
     if arguments.ignore_formatted {
@@ -124,7 +155,7 @@ fn try_run(arguments: &Format) -> Result<Vec<String>> {
              run 'ottla user create' in an existing one."
         );
     }
-    Ok(report(&formatted, arguments.print_bootstrap_metadata))
+    Ok(report(&formatted, command.print_bootstrap_metadata))
 }
 
 fn bootstrap_metadata(formatted: &Formatted) -> String {
@@ -166,7 +197,7 @@ fn feature_record(name: &str, level: i16) -> String {
     format!("ApiMessageAndVersion(FeatureLevelRecord(name='{name}', featureLevel={level}) at version 0)")
 }
 
-fn initial_voters(arguments: &Format, config: &BrokerConfig) -> Result<Vec<InitialVoter>> {
+fn initial_voters(arguments: &FormatArguments, config: &BrokerConfig) -> Result<Vec<InitialVoter>> {
     let names_voters = arguments.standalone || arguments.initial_controllers.is_some();
     if !config.voters.is_empty() && names_voters {
         bail!(

@@ -5,33 +5,83 @@
 //! stand for an underscore, and three for a dash. The variables override a `server.properties` that is mounted at the
 //! path that those images use. Unless the settings define the role, id or quorum of the node, they are applied on top
 //! of a single-node default configuration, which serves clients on the host that publishes the container's port.
+//!
+//! `bitnami` translates the variables of that image, `zookeeper` those of a broker that expects ZooKeeper, and `claim` ensures that
+//! such a broker is the only one.
 
+mod bitnami;
+pub(crate) mod claim;
+mod zookeeper;
+
+use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 
-use ottla_config::ContainerSettings;
+use anyhow::{Context as _, Result};
+use clap::Parser as _;
+use ottla_broker::CreateTopic;
+use ottla_config::broker::NO_FILE;
+use ottla_config::{ClientConfig, ContainerSettings, properties};
+use ottla_offline::format::FormatArguments;
+use tracing::info;
 
-const MOUNTED_FILE: &str = "/mnt/shared/config/server.properties";
+const MOUNTED_FILES: [&str; 3] = [
+    "/mnt/shared/config/server.properties",
+    "/bitnami/kafka/config/server.properties",
+    "/opt/kafka/config/server.properties",
+];
 const PREFIX: &str = "KAFKA_";
 const BITNAMI_PREFIX: &str = "KAFKA_CFG_";
-const CLUSTER_IDS: [&str; 2] = ["CLUSTER_ID", "KAFKA_KRAFT_CLUSTER_ID"];
-/// Variables for the JVM and Kafka's scripts, not for the broker.
+/// In the order of precedence.
+const CLUSTER_IDS: [&str; 3] = ["CLUSTER_ID", "KAFKA_KRAFT_CLUSTER_ID", "KAFKA_CLUSTER_ID"];
+/// Several settings, one on each line. The Helm chart uses it.
+const PROPERTIES: &str = "OTTLA_PROPERTIES";
+const FORMAT_ARGUMENTS: &str = "STORAGE_FORMAT_ARGS";
+/// Variables that are no settings, and that other code reads or reports.
 const NO_SETTINGS: &[&str] = &[
-    "KAFKA_CLASSPATH",
-    "KAFKA_DEBUG",
-    "KAFKA_ENABLE_KRAFT",
-    "KAFKA_GC_LOG_OPTS",
-    "KAFKA_HEAP_OPTS",
     "KAFKA_HOME",
     "KAFKA_JMX_HOSTNAME",
     "KAFKA_JMX_OPTS",
     "KAFKA_JMX_PORT",
-    "KAFKA_JVM_PERFORMANCE_OPTS",
-    "KAFKA_LOG4J_LOGGERS",
-    "KAFKA_LOG4J_OPTS",
-    "KAFKA_LOG4J_ROOT_LOGLEVEL",
     "KAFKA_OPTS",
-    "KAFKA_TOOLS_LOG4J_LOGLEVEL",
-    "KAFKA_VERSION",
+];
+/// Prefixes of the variables without effect, by reason.
+const IGNORED: [(&str, &[&str]); 4] = [
+    (
+        "Ottla has no JVM",
+        &[
+            "JAVA_TOOL_OPTIONS",
+            "KAFKA_CLASSPATH",
+            "KAFKA_DEBUG",
+            "KAFKA_GC_LOG_OPTS",
+            "KAFKA_HEAP_OPTS",
+            "KAFKA_JVM_PERFORMANCE_OPTS",
+        ],
+    ),
+    (
+        "OTTLA_LOG sets the log levels",
+        &["BITNAMI_DEBUG", "KAFKA_LOG4J_", "KAFKA_TOOLS_LOG4J_", "LOG4J_"],
+    ),
+    (
+        "only the scripts of other images read them",
+        &[
+            "ALLOW_PLAINTEXT_LISTENER",
+            "BROKER_ID_COMMAND",
+            "CONFLUENT_",
+            "CUSTOM_INIT_SCRIPT",
+            "KAFKA_ENABLE_KRAFT",
+            "KAFKA_VERSION",
+            "RACK_COMMAND",
+        ],
+    ),
+    (
+        "KAFKA_OPTS and zookeeper.ssl.* secure the connection to ZooKeeper",
+        &[
+            "KAFKA_ZOOKEEPER_PASSWORD",
+            "KAFKA_ZOOKEEPER_PROTOCOL",
+            "KAFKA_ZOOKEEPER_TLS_",
+            "KAFKA_ZOOKEEPER_USER",
+        ],
+    ),
 ];
 /// Data directories of other Kafka images, in search order.
 const DATA: &[&str] = &[
@@ -48,11 +98,21 @@ const SINGLE_NODE: [(&str, &str); 3] = [
     ("ottla.console.listeners", ":9644"),
 ];
 
-#[derive(Debug, Default)]
+#[derive(Default)]
 pub struct Container {
     pub file: Option<PathBuf>,
     pub settings: ContainerSettings,
     pub cluster_id: Option<String>,
+    pub(crate) format: FormatArguments,
+    /// Topics that each start creates if they are missing.
+    pub(crate) topics: Vec<CreateTopic>,
+    /// The `zookeeper.*` settings, if the node replaces a broker that uses ZooKeeper.
+    pub(crate) zookeeper: Option<ClientConfig>,
+    /// An invalid variable, which prevents the start.
+    pub(crate) problem: Option<String>,
+    file_values: BTreeMap<String, String>,
+    /// Names of the variables without effect, by reason.
+    ignored: BTreeMap<&'static str, Vec<String>>,
 }
 
 impl Container {
@@ -69,27 +129,32 @@ impl Container {
         Self::of(variables, &|path| path.exists())
     }
 
-    pub fn of(variables: impl Iterator<Item = (String, String)>, exists: &dyn Fn(&Path) -> bool) -> Self {
+    /// Translates the file of a start script, and reads no variables. Returns `None` unless its broker expects ZooKeeper.
+    pub(crate) fn of_zookeeper_file(file: &Path) -> Option<Self> {
+        // A pipe can be read only once.
         let mut container = Self {
-            file: Some(PathBuf::from(MOUNTED_FILE)).filter(|file| exists(file)),
+            file: file.is_file().then(|| file.to_owned()),
             ..Self::default()
         };
-        let variables: Vec<_> = variables.collect();
+        container.read(BTreeMap::new()).ok()?;
+        container.zookeeper.is_some().then_some(container)
+    }
+
+    pub fn of(variables: impl Iterator<Item = (String, String)>, exists: &dyn Fn(&Path) -> bool) -> Self {
+        let mut container = Self {
+            file: MOUNTED_FILES
+                .into_iter()
+                .map(PathBuf::from)
+                .find(|file| exists(file)),
+            ..Self::default()
+        };
+        let mut variables: BTreeMap<_, _> = variables.collect();
         let services: Vec<_> = variables
-            .iter()
-            .filter_map(|(name, _)| name.strip_suffix("_SERVICE_HOST"))
+            .keys()
+            .filter_map(|name| name.strip_suffix("_SERVICE_HOST"))
             .map(str::to_owned)
             .collect();
-        for (name, value) in variables
-            .into_iter()
-            .filter(|(name, _)| !is_service_link(name, &services))
-        {
-            if CLUSTER_IDS.contains(&name.as_str()) {
-                container.cluster_id = Some(value).filter(|id| !id.is_empty());
-            } else if let Some(key) = setting(&name) {
-                container.settings.variables.push((name, key, value));
-            }
-        }
+        variables.retain(|name, _| !is_service_link(name, &services));
         // In a new volume, the data directory of Bitnami's image does not exist yet, so its parent directory is
         // sufficient.
         let is_there =
@@ -103,12 +168,98 @@ impl Container {
             own(("ottla.first.election.requires.all.voters", "true")),
         ];
         container.settings.single_node_defaults = SINGLE_NODE.map(own).to_vec();
+        container.problem = container.read(variables).err().map(|error| format!("{error:#}"));
         container
     }
 
     /// Returns whether there is any configuration, by file or variables.
     pub fn is_configured(&self) -> bool {
         self.file.is_some() || !self.settings.variables.is_empty()
+    }
+
+    /// Returns whether the variables specify the id or the initial content of the cluster.
+    pub(crate) fn describes_cluster(&self) -> bool {
+        self.cluster_id.is_some() || !self.topics.is_empty() || !self.format.add_scram.is_empty()
+    }
+
+    pub(crate) fn log_ignored_variables(&self) {
+        for (reason, names) in &self.ignored {
+            info!("variables without effect, because {reason}: {}", names.join(", "));
+        }
+    }
+
+    fn read(&mut self, mut variables: BTreeMap<String, String>) -> Result<()> {
+        // An unreadable or invalid file is reported when the configuration is loaded.
+        let file = self.file.as_ref().and_then(|file| std::fs::read(file).ok());
+        let entries = properties::parse(&properties::latin1(&file.unwrap_or_default())).unwrap_or_default();
+        self.file_values = entries
+            .into_iter()
+            .map(|entry| (entry.key, entry.value))
+            .collect();
+        let ids = CLUSTER_IDS.map(|name| variables.remove(name));
+        self.cluster_id = ids.into_iter().flatten().find(|id| !id.is_empty());
+        if let Some(arguments) = variables.get(FORMAT_ARGUMENTS) {
+            let words = [FORMAT_ARGUMENTS].into_iter().chain(arguments.split_whitespace());
+            self.format = FormatArguments::try_parse_from(words).context(FORMAT_ARGUMENTS)?;
+        }
+        let lines = variables.remove(PROPERTIES).unwrap_or_default();
+        for line in lines.lines().filter(|line| !line.trim().is_empty()) {
+            let (key, value) = ottla_offline::config::parse_override(line).context(PROPERTIES)?;
+            self.set(&key, &value, PROPERTIES);
+        }
+        let bitnami = bitnami::Variables::take(&mut variables)?;
+        for (name, value) in variables {
+            let matches = |prefix: &&str| name.starts_with(prefix);
+            if let Some((reason, _)) = IGNORED.iter().find(|(_, prefixes)| prefixes.iter().any(matches)) {
+                self.ignored.entry(reason).or_default().push(name);
+            } else if let Some(key) = setting(&name) {
+                self.settings.variables.push((name, key, value));
+            }
+        }
+        // In all images, `KAFKA_LISTENERS` takes precedence over `KAFKA_CFG_LISTENERS`.
+        self.settings
+            .variables
+            .sort_by_key(|(name, ..)| (name != PROPERTIES, !name.starts_with(BITNAMI_PREFIX)));
+        if self.get("process.roles").is_none() {
+            zookeeper::translate(self)?;
+        }
+        bitnami.map_or(Ok(()), |bitnami| bitnami.translate(self))
+    }
+
+    /// Returns the value of a setting from the variables or the file, unless it is empty.
+    fn get(&self, key: &str) -> Option<&str> {
+        let variable = self.settings.variables.iter().rfind(|(_, other, _)| other == key);
+        let value = variable.map(|(.., value)| value).or(self.file_values.get(key))?;
+        Some(value.trim()).filter(|value| !value.is_empty())
+    }
+
+    /// Like [`Self::get`], and removes the variables of the setting.
+    fn take(&mut self, key: &str) -> Option<String> {
+        let value = self.get(key).map(str::to_owned);
+        self.settings.variables.retain(|(_, other, _)| other != key);
+        value
+    }
+
+    /// Replaces a setting. Errors name its variable, or else `origin`.
+    fn set(&mut self, key: &str, value: &str, origin: &str) {
+        let variables = &mut self.settings.variables;
+        match variables.iter_mut().rfind(|(_, other, _)| other == key) {
+            Some((.., old)) => value.clone_into(old),
+            None => variables.push((origin.to_owned(), key.to_owned(), value.to_owned())),
+        }
+    }
+
+    fn set_default(&mut self, key: &str, value: &str) {
+        self.settings.defaults.push((key.to_owned(), value.to_owned()));
+    }
+
+    /// Gives the internal topics one replica by default, as the images of Bitnami and wurstmeister do.
+    fn default_to_one_replica(&mut self) {
+        for (key, value) in NO_FILE {
+            if key.ends_with(".replication.factor") || key.ends_with(".min.isr") {
+                self.set_default(key, value);
+            }
+        }
     }
 }
 
@@ -127,7 +278,15 @@ fn setting(variable: &str) -> Option<String> {
         .or_else(|| variable.strip_prefix(PREFIX))
         .filter(|_| !NO_SETTINGS.contains(&variable))?;
     let dotted = name.to_lowercase().replace('_', ".");
-    Some(dotted.replace("...", "-").replace("..", "_"))
+    let key = dotted.replace("...", "-").replace("..", "_");
+    if variable.starts_with(BITNAMI_PREFIX) {
+        // Bitnami's image needs no second underscore in these listener names.
+        return Some(
+            key.replace(".sasl.ssl.", ".sasl_ssl.")
+                .replace(".sasl.plaintext.", ".sasl_plaintext."),
+        );
+    }
+    Some(key)
 }
 
 #[cfg(test)]
@@ -158,14 +317,14 @@ mod tests {
         assert_eq!(keys, ["node.id"]);
     }
 
-    fn container(variables: &[(&str, &str)], there: &[&str]) -> Container {
+    pub(super) fn container(variables: &[(&str, &str)], there: &[&str]) -> Container {
         let own = |(name, value): &(&str, &str)| ((*name).to_owned(), (*value).to_owned());
         Container::of(variables.iter().map(own), &|path| {
             there.iter().any(|there| Path::new(there) == path)
         })
     }
 
-    fn load(container: &Container) -> ottla_config::BrokerConfig {
+    pub(super) fn load(container: &Container) -> ottla_config::BrokerConfig {
         ottla_offline::config::load_with(None, &[], &container.settings).expect("starts")
     }
 
@@ -189,7 +348,11 @@ mod tests {
                 Some("listener.name.sasl_plaintext.scram-sha-512.sasl.jaas.config"),
             ),
             ("KAFKA_CFG_NODE_ID", Some("node.id")),
-            ("KAFKA_HEAP_OPTS", None),
+            (
+                "KAFKA_CFG_LISTENER_NAME_SASL_SSL_SSL_CLIENT_AUTH",
+                Some("listener.name.sasl_ssl.ssl.client.auth"),
+            ),
+            ("KAFKA_OPTS", None),
             ("PATH", None),
         ] {
             assert_eq!(setting(variable).as_deref(), key, "{variable}");
@@ -205,6 +368,15 @@ mod tests {
             load(&lone).raw_value("advertised.listeners"),
             Some("PLAINTEXT://localhost:9092")
         );
+    }
+
+    #[test]
+    fn one_variable_can_have_several_settings() {
+        let several = (PROPERTIES, "num.partitions=2\n\nbroker.rack=a=b\n");
+        let config = load(&container(&[several, ("KAFKA_NUM_PARTITIONS", "3")], &[]));
+        assert_eq!(config.raw_value("num.partitions"), Some("3"));
+        assert_eq!(config.raw_value("broker.rack"), Some("a=b"));
+        assert!(container(&[(PROPERTIES, "no value")], &[]).problem.is_some());
     }
 
     #[test]
@@ -243,7 +415,7 @@ mod tests {
         );
         assert_eq!(configured.cluster_id.as_deref(), Some("c"));
         assert_eq!(default(&configured, "log.dirs"), Some("/var/lib/kafka/data"));
-        assert!(container(&[], &[MOUNTED_FILE]).is_configured());
+        assert!(container(&[], &MOUNTED_FILES).is_configured());
         let new_volume = container(&[("KAFKA_CFG_NODE_ID", "3")], &["/bitnami"]);
         assert_eq!(default(&new_volume, "log.dirs"), Some("/bitnami/kafka/data"));
     }

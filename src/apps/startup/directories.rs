@@ -8,19 +8,30 @@ use anyhow::{Result, anyhow, bail, ensure};
 use ottla_base::ids::uuid_to_string;
 use ottla_config::{BrokerConfig, SettingError, Settings as _, keys};
 use ottla_kraft::format::meta_copy;
-use ottla_offline::system_error::explain;
+use ottla_offline::format::FormatArguments;
 use ottla_offline::{config, format};
 use ottla_storage::dirs::MetaProperties;
 use ottla_storage::names::{FileKind, file_name};
 use tracing::{info, warn};
 
+use super::container::{Container, claim};
+
 /// Source of the node's configuration.
-#[derive(Clone, Copy, Debug)]
+#[derive(Clone, Copy)]
 pub(super) enum ConfigSource<'a> {
     Nothing,
     File(&'a Path),
-    /// Environment variables of a container, with the cluster id if it is set.
-    Variables(Option<&'a str>),
+    /// Environment variables of a container.
+    Variables(&'a Container),
+}
+
+impl<'a> ConfigSource<'a> {
+    pub fn container(self) -> Option<&'a Container> {
+        match self {
+            Self::Variables(container) => Some(container),
+            Self::Nothing | Self::File(_) => None,
+        }
+    }
 }
 
 /// Returns the cluster id with which startup formats the log directories; `None` if they are already formatted. Writes nothing.
@@ -29,6 +40,12 @@ pub(super) enum ConfigSource<'a> {
 /// configuration, the directories may contain other files, but no logs.
 pub(super) fn plan_format(config: &BrokerConfig, source: ConfigSource<'_>) -> Result<Option<String>> {
     let directories = config::directories(config);
+    if source
+        .container()
+        .is_some_and(|container| container.zookeeper.is_some())
+    {
+        claim::check_node(config)?;
+    }
     let is_formatted = |dir: &&PathBuf| dir.join("meta.properties").exists();
     // As in Apache Kafka, a formatted node treats a log directory that is a regular file as a failed disk.
     if !is_formatted(&&config.metadata_log_dir)
@@ -78,7 +95,11 @@ pub(super) fn prepare_directories(config: &BrokerConfig, source: ConfigSource<'_
         !matches!(source, ConfigSource::Nothing),
     );
     let existing: Vec<PathBuf> = directories.iter().filter(|dir| dir.exists()).cloned().collect();
-    let formatted = format::format_new(config, cluster_id).map_err(explain)?;
+    let defaults = FormatArguments::default();
+    let arguments = source
+        .container()
+        .map_or(&defaults, |container| &container.format);
+    let formatted = format::format_new(config, cluster_id, arguments)?;
     for (directory, _) in &formatted.directories {
         // An existing empty directory may be the mount point of a disk that is not mounted.
         let may_lack_its_disk = is_configured && existing.contains(directory);
@@ -141,16 +162,16 @@ fn cluster_of<'a>(config: &BrokerConfig, source: ConfigSource<'a>) -> Result<Opt
         return Ok(cluster_id(source));
     }
     let what_to_do = match source {
-        // The images of Apache Kafka, Confluent and Bitnami format such a node automatically, and Compose files rely on that.
-        ConfigSource::Variables(Some(id)) if !config.is_controller || !config.voters.is_empty() => {
-            return Ok(Some(id));
-        }
-        ConfigSource::Variables(None) if config.is_controller && config.voters.len() == 1 => return Ok(None),
-        ConfigSource::Variables(_) if config.is_controller && config.voters.is_empty() => format!(
-            "Name all controllers in KAFKA_CONTROLLER_QUORUM_VOTERS, which the images of Apache Kafka require as well. {}",
-            format_advice(config, source)
-        ),
-        ConfigSource::Variables(_) => "Set the variable CLUSTER_ID, the same on each node".to_owned(),
+        ConfigSource::Variables(container) if config.is_controller && config.voters.is_empty() && !container.format.has_quorum_option() => {
+"Name all controllers in KAFKA_CONTROLLER_QUORUM_VOTERS. For a dynamic quorum, set STORAGE_FORMAT_ARGS to --standalone on the \
+             first controller of a new cluster, and to --no-initial-controllers on the others".to_owned()
+}
+// The images of Apache Kafka, Confluent and Bitnami format such a node automatically, and Compose files rely on that.
+ConfigSource::Variables(container) => {
+let is_only_voter = config.is_controller && (config.voters.len() == 1 || container.format.standalone);
+if is_only_voter || container.cluster_id.is_some() { return Ok(cluster_id(source)); }
+"Set the variable CLUSTER_ID, the same on each node".to_owned()
+}
         ConfigSource::Nothing | ConfigSource::File(_) => format_advice(config, source),
     };
     bail!(
@@ -176,10 +197,7 @@ fn is_loopback(host: &str) -> bool {
 }
 
 fn cluster_id(source: ConfigSource<'_>) -> Option<&str> {
-    match source {
-        ConfigSource::Variables(id) => id,
-        ConfigSource::Nothing | ConfigSource::File(_) => None,
-    }
+    source.container()?.cluster_id.as_deref()
 }
 
 /// Returns whether the directories, none of which is known to be formatted, have never been used by a node.
@@ -210,10 +228,12 @@ fn has_logs(dir: &Path) -> bool {
     files.any(|file| matches!(FileKind::parse(file_name(&file)), Some((FileKind::Log, _))))
 }
 
-/// Returns whether the directory is empty, apart from the files of a new file system.
-fn is_empty(dir: &Path) -> bool {
+/// Returns whether the directory is empty, apart from the files of a new file system and the markers of a ZooKeeper claim.
+pub(super) fn is_empty(dir: &Path) -> bool {
+    const IGNORED: [&str; 3] = ["lost+found", claim::GRANTED_FILE, claim::REFUSED_FILE];
     match std::fs::read_dir(dir) {
-        Ok(mut entries) => entries.all(|entry| entry.is_ok_and(|entry| entry.file_name() == "lost+found")),
+        Ok(mut entries) => entries
+            .all(|entry| entry.is_ok_and(|entry| IGNORED.iter().any(|name| entry.file_name() == *name))),
         // A missing directory counts as empty. So does an unreadable one: formatting it fails and reports the reason.
         Err(error) => matches!(
             error.kind(),
@@ -293,6 +313,12 @@ mod tests {
         config::load(None, &settings.iter().map(own).collect::<Vec<_>>()).expect("a configuration")
     }
 
+    fn variables(cluster_id: Option<&str>) -> ConfigSource<'static> {
+        let mut container = Box::<Container>::default();
+        container.cluster_id = cluster_id.map(str::to_owned);
+        ConfigSource::Variables(Box::leak(container))
+    }
+
     /// Returns the error message for directories that must not be formatted.
     fn error(config: &BrokerConfig, source: ConfigSource<'_>) -> String {
         let error = prepare_directories(config, source).expect_err("a refusal");
@@ -341,8 +367,8 @@ mod tests {
         let all = [
             ConfigSource::Nothing,
             file,
-            ConfigSource::Variables(None),
-            ConfigSource::Variables(Some("id")),
+            variables(None),
+            variables(Some("id")),
         ];
         for (setting, sources) in [
             (
@@ -368,7 +394,7 @@ mod tests {
             ("log.dirs", &dirs),
             ("controller.quorum.voters", "1@localhost:9093"),
         ]);
-        prepare_directories(&only_voter, ConfigSource::Variables(None)).expect("formatted");
+        prepare_directories(&only_voter, variables(None)).expect("formatted");
     }
 
     #[test]
@@ -406,7 +432,7 @@ mod tests {
         let dirs = root.path().join("data").display().to_string();
         let voters = "1@a:9093,2@b:9093";
         let static_voters = load(&[("log.dirs", &dirs), ("controller.quorum.voters", voters)]);
-        let refusal = error(&static_voters, ConfigSource::Variables(None));
+        let refusal = error(&static_voters, variables(None));
         assert!(refusal.contains("CLUSTER_ID"), "{refusal}");
         let others = load(&[
             ("log.dirs", &dirs),
@@ -418,7 +444,7 @@ mod tests {
             ("log.dirs", &dirs),
             ("controller.quorum.bootstrap.servers", "a:9093"),
         ]);
-        let source = ConfigSource::Variables(Some("id-from-a-variable"));
+        let source = variables(Some("id-from-a-variable"));
         for others in [others, other] {
             let refusal = error(&others, source);
             assert!(refusal.contains("KAFKA_CONTROLLER_QUORUM_VOTERS"), "{refusal}");
@@ -445,9 +471,9 @@ mod tests {
     fn a_volume_of_another_cluster_is_refused() {
         let root = tempfile::tempdir().expect("a directory");
         let config = load(&[("log.dirs", &root.path().display().to_string())]);
-        prepare_directories(&config, ConfigSource::Variables(Some("first"))).expect("formatted");
-        prepare_directories(&config, ConfigSource::Variables(Some("first"))).expect("the same cluster");
-        let refusal = error(&config, ConfigSource::Variables(Some("second")));
+        prepare_directories(&config, variables(Some("first"))).expect("formatted");
+        prepare_directories(&config, variables(Some("first"))).expect("the same cluster");
+        let refusal = error(&config, variables(Some("second")));
         assert!(
             refusal.contains("CLUSTER_ID is second") && refusal.contains("belongs to cluster first"),
             "{refusal}"
@@ -458,10 +484,7 @@ mod tests {
     fn a_damaged_cluster_id_is_not_taken_for_another_cluster() {
         let root = tempfile::tempdir().expect("a directory");
         let config = load(&[("log.dirs", &root.path().display().to_string())]);
-        let (source, path) = (
-            ConfigSource::Variables(Some("first")),
-            root.path().join("meta.properties"),
-        );
+        let (source, path) = (variables(Some("first")), root.path().join("meta.properties"));
         prepare_directories(&config, source).expect("formatted");
         meta_copy::save(root.path());
         let text = std::fs::read_to_string(&path).expect("a file");
@@ -476,7 +499,7 @@ mod tests {
         let root = tempfile::tempdir().expect("a directory");
         std::fs::write(root.path().join("a file"), "").expect("a file");
         let config = load(&[("log.dirs", &root.path().display().to_string())]);
-        let refusal = error(&config, ConfigSource::Variables(None));
+        let refusal = error(&config, variables(None));
         assert!(refusal.contains("a mounted server.properties"), "{refusal}");
     }
 }

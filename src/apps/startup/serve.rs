@@ -22,6 +22,7 @@ use tracing::{error, info, warn};
 
 use super::banner::Banner;
 use super::container::Container;
+use super::container::claim::Claim;
 use super::directories::{ConfigSource, prepare_directories};
 use super::logging::{self, LogFormat};
 use super::{kubernetes, open_file_limit, systemd};
@@ -64,12 +65,23 @@ impl Serve {
 
     /// Returns the settings from the container's environment, or empty settings if the node does not run in container mode.
     pub fn container(&self) -> Container {
-        let is_container = self.container || Container::is_image() && self.file().is_none();
-        is_container.then(Container::of_process).unwrap_or_default()
+        match self.file() {
+            None if self.container || Container::is_image() => Container::of_process(),
+            // An override could name another ZooKeeper than the file.
+            Some(file) if Container::is_image() && self.overrides.is_empty() => {
+                Container::of_zookeeper_file(file).unwrap_or_default()
+            }
+            _ => Container::default(),
+        }
     }
 
     /// Loads the configuration of the node.
     pub fn load(&self, container: &Container) -> Result<BrokerConfig, StartError> {
+        if let Some(problem) = &container.problem {
+            return Err(StartError {
+                problems: vec![problem.clone()],
+            });
+        }
         let file = self.file().or(container.file.as_deref());
         config::load_with(file, self.overrides(), &container.settings)
     }
@@ -80,11 +92,12 @@ impl Serve {
             .iter()
             .any(|key| config.is_set(key));
         match self.file() {
+            _ if container.zookeeper.is_some() => ConfigSource::Variables(container),
             // A file without `process.roles`, `log.dirs` and `log.dir` does not describe a cluster. The node then uses its
             // default directory and cluster id.
             Some(file) if names_directories => ConfigSource::File(file),
-            None if container.is_configured() && names_directories || container.cluster_id.is_some() => {
-                ConfigSource::Variables(container.cluster_id.as_deref())
+            None if container.is_configured() && names_directories || container.describes_cluster() => {
+                ConfigSource::Variables(container)
             }
             _ => ConfigSource::Nothing,
         }
@@ -94,6 +107,7 @@ impl Serve {
 pub fn run(arguments: &Serve) -> ExitCode {
     run_with(arguments.log_format, || {
         let container = arguments.container();
+        container.log_ignored_variables();
         let config = arguments.load(&container)?;
         let source = arguments.source(&config, &container);
         run_node(config, source, None)
@@ -137,7 +151,18 @@ pub(super) fn run_node(config: BrokerConfig, source: ConfigSource<'_>, agent: Op
 
 /// Binds the ports before it formats new directories, so a start that fails because a port is in use leaves no
 /// directories behind.
-async fn open(config: Arc<BrokerConfig>, source: ConfigSource<'_>, status: NodeStatus) -> Result<Broker> {
+async fn open(
+    config: Arc<BrokerConfig>,
+    source: ConfigSource<'_>,
+    status: NodeStatus,
+) -> Result<(Broker, Claim)> {
+    let claim = match source
+        .container()
+        .and_then(|container| container.zookeeper.as_ref())
+    {
+        Some(zookeeper) => Claim::acquire(zookeeper, &config).await?,
+        None => Claim::default(),
+    };
     let listening = Listening::bind(&config).await.map_err(explain)?;
     prepare_directories(&config, source)?;
     let opened = Broker::open_on(
@@ -149,17 +174,19 @@ async fn open(config: Arc<BrokerConfig>, source: ConfigSource<'_>, status: NodeS
         },
     )
     .await;
-    opened.map_err(|error| anyhow!("{}{}", explain(error), full_disks(&config)))
+    let broker = opened.map_err(|error| anyhow!("{}{}", explain(error), full_disks(&config)))?;
+    Ok((broker, claim))
 }
 
 async fn serve(config: Arc<BrokerConfig>, source: ConfigSource<'_>, agent: Option<Address>) -> Result<()> {
     let mut stop =
         StopSignals::listen().map_err(|error| anyhow!("failed to register signal handlers: {error}"))?;
     let probes = open_probes(&config, agent).await?;
+    systemd::notify(systemd::STARTING);
     let limit_ms = config.get(keys::SERVER_MAX_STARTUP_TIME_MS).unsigned_abs();
     let mut startup_limit = pin!(sleep(Duration::from_millis(limit_ms)));
     let too_slow = || anyhow!("the node was not ready within {limit_ms} ms (server.max.startup.time.ms)");
-    let mut broker = tokio::select! {
+    let (mut broker, mut claim) = tokio::select! {
         () = &mut startup_limit => return Err(too_slow()),
         opened = open(config.clone(), source, probes.status.clone()) => opened?,
         name = stop.next() => {
@@ -183,12 +210,19 @@ async fn serve(config: Arc<BrokerConfig>, source: ConfigSource<'_>, agent: Optio
         close(broker, &mut stop).await;
         bail!("{why}{}", full_disks(&config));
     }
+    if let Some(container) = source.container() {
+        broker.create_missing_topics(&container.topics).await;
+    }
     print_banner(&config, &broker);
     systemd::notify(systemd::READY);
     let failed = tokio::select! {
         name = stop.next() => {
             info!(signal = name, "shutting down; a further SIGINT stops immediately");
             false
+        }
+        why = claim.lost() => {
+            error!("{why}");
+            true
         }
         () = run_until_failure(&broker, &probes.status) => {
             error!("fatal error; shutting down");
@@ -197,6 +231,7 @@ async fn serve(config: Arc<BrokerConfig>, source: ConfigSource<'_>, agent: Optio
     };
     probes.status.set(NodeState::ShuttingDown);
     close(broker, &mut stop).await;
+    claim.release().await;
     ensure!(
         !failed,
         "the node stopped after a fatal error; see the log{}",
@@ -263,7 +298,7 @@ struct StopSignals {
 
 impl StopSignals {
     fn listen() -> std::io::Result<Self> {
-        let is_ignored = ignores_hangup(&std::fs::read_to_string("/proc/self/status").unwrap_or_default());
+        let is_ignored = ottla_base::platform::ignores_hangup();
         Ok(Self {
             terminate: signal(SignalKind::terminate())?,
             interrupt: signal(SignalKind::interrupt())?,
@@ -288,10 +323,4 @@ impl StopSignals {
             }
         }
     }
-}
-
-/// Returns whether a process with this `/proc/PID/status` ignores SIGHUP, which is the lowest bit of the mask.
-fn ignores_hangup(status: &str) -> bool {
-    let mask = status.lines().find_map(|line| line.strip_prefix("SigIgn:"));
-    mask.is_some_and(|mask| u128::from_str_radix(mask.trim(), 16).is_ok_and(|mask| mask & 1 == 1))
 }

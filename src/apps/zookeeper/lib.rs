@@ -22,6 +22,8 @@ use std::process::ExitCode;
 
 use anyhow::{Context as _, Result};
 
+pub use self::new_config::{DEFAULT_PROTOCOL_MAP, OLD_AUTHORIZERS};
+
 pub const EXAMPLES: &str = "\
 Run each command as the user of the broker, and with its KAFKA_OPTS. docs/operating/zookeeper.md has the details.
 

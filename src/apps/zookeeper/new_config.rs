@@ -16,9 +16,9 @@ use crate::records::{ConfigZnode, LISTENER_KEYS, UNCLEAN_ELECTION, UNCLEAN_ELECT
 
 pub const MARKER: &str = "# Added by `ottla zookeeper check`.";
 const PROTOCOL_MAP: &str = "listener.security.protocol.map";
-const DEFAULT_PROTOCOL_MAP: &str =
+pub const DEFAULT_PROTOCOL_MAP: &str =
     "PLAINTEXT:PLAINTEXT,SSL:SSL,SASL_PLAINTEXT:SASL_PLAINTEXT,SASL_SSL:SASL_SSL";
-const OLD_AUTHORIZERS: [&str; 2] = [
+pub const OLD_AUTHORIZERS: [&str; 2] = [
     "kafka.security.auth.SimpleAclAuthorizer",
     "kafka.security.authorizer.AclAuthorizer",
 ];

@@ -1,6 +1,7 @@
 //! A copy of the znodes of a Kafka cluster.
 
 use std::collections::BTreeMap;
+use std::time::Duration;
 
 use anyhow::{Context as _, Result, bail};
 use ottla_config::ClientConfig;
@@ -12,6 +13,7 @@ use serde::de::DeserializeOwned;
 
 pub const BROKERS: &str = "/brokers/ids";
 pub const CONSUMERS: &str = "/consumers";
+const SESSION_TIMEOUT: Duration = Duration::from_secs(30);
 const ROOTS: [&str; 16] = [
     BROKERS,
     CONSUMERS,
@@ -46,7 +48,7 @@ impl Znodes {
         let settings = ZooKeeperSettings::of(broker).context(INVALID)?;
         let (security, mut failures) = (Security::open(settings.connection).context(INVALID)?, Vec::new());
         for server in &settings.servers {
-            match ZooKeeper::connect(server, &settings.chroot, &security).await {
+            match ZooKeeper::connect(server, &settings.chroot, &security, SESSION_TIMEOUT).await {
                 Ok(session) => {
                     let mut znodes = Self::read_from(session)
                         .await

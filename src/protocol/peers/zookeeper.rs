@@ -1,4 +1,5 @@
-//! Read-only ZooKeeper client for `ottla zookeeper` (decision 46). It has no watches, and does not resume a session.
+//! ZooKeeper client for `ottla zookeeper` and for containers (decisions 46 and 48). It cannot change or delete a znode, has no
+//! watches, and does not resume a session.
 //!
 //! Each frame starts with its length. A request continues with its id and operation, and a response with that id, the server's
 //! transaction id and an error code. Strings and lists have a length of 32 bits. The layouts are those of `zookeeper.jute`.
@@ -26,6 +27,8 @@ const TIMEOUT: Duration = Duration::from_secs(30);
 const IN_FLIGHT_MAX: usize = 500;
 const FRAME_BYTES_MAX: u32 = 256 << 20;
 
+const CLOSE_SESSION: i32 = -11;
+const CREATE: i32 = 1;
 const GET_DATA: i32 = 4;
 const GET_CHILDREN: i32 = 8;
 const SYNC: i32 = 9;
@@ -33,6 +36,7 @@ const SASL: i32 = 102;
 
 const NO_NODE: i32 = -101;
 const NO_AUTH: i32 = -102;
+const NODE_EXISTS: i32 = -110;
 
 #[derive(Debug, thiserror::Error)]
 pub enum ZooKeeperError {
@@ -52,6 +56,8 @@ pub enum ZooKeeperError {
         "no permission to read {0}. Run this command with the KAFKA_OPTS and the zookeeper.ssl settings of the broker"
     )]
     Denied(String),
+    #[error("no permission to create {0}")]
+    CreationDenied(String),
     #[error("ZooKeeper error {0}")]
     Code(i32),
 }
@@ -82,32 +88,48 @@ pub struct Znode {
     pub has_children: bool,
 }
 
-/// A session. It ends when it is idle for some seconds, and is unusable after an error.
+#[derive(Clone, Copy)]
+pub enum CreateMode {
+    Persistent = 0,
+    /// The server deletes the znode when the session ends.
+    Ephemeral = 1,
+}
+
+/// A session. It ends when it is idle for its timeout, and is unusable after an error.
 pub struct ZooKeeper {
     stream: BufReader<Stream>,
     chroot: String,
     next_id: i32,
+    /// The session timeout that the server has granted.
+    pub session_timeout: Duration,
 }
 
 impl ZooKeeper {
     /// Opens a session and logs in. All later paths are relative to `chroot`.
-    pub async fn connect(address: &Address, chroot: &str, security: &Security) -> Result<Self> {
+    pub async fn connect(
+        address: &Address,
+        chroot: &str,
+        security: &Security,
+        session_timeout: Duration,
+    ) -> Result<Self> {
         let mut stream = BufReader::new(dial(address, &mut None, security, None).await?);
         // Protocol version, last transaction, timeout, session id, session password, and no read-only server.
-        let timeout_ms = (TIMEOUT.as_millis() as i32).to_be_bytes();
+        let timeout_ms = (session_timeout.as_millis() as i32).to_be_bytes();
         stream
             .write_all(&sized(
                 &[&[0; 12][..], &timeout_ms, &[0; 8], &sized(&[0; 16]), &[0]].concat(),
             ))
             .await?;
         stream.flush().await?;
-        read_frame(&mut stream)
+        let mut response = read_frame(&mut stream)
             .await
             .map_err(|_| ZooKeeperError::NoSession)?;
+        let (_version, granted_ms) = (response.try_get_i32()?, response.try_get_u32()?);
         let mut session = Self {
             stream,
             chroot: chroot.to_owned(),
             next_id: 1,
+            session_timeout: Duration::from_millis(granted_ms.into()),
         };
         let mut send = async |token: Vec<u8>| {
             let response = session
@@ -160,6 +182,41 @@ impl ZooKeeper {
                 .collect()
         })
         .await
+    }
+
+    /// Returns the data of a znode. If it is missing, first creates it with `data` and an open ACL, along with its parents.
+    /// Returns `None` if the znode was deleted in between.
+    pub async fn read_or_create(
+        &mut self,
+        path: &str,
+        data: &[u8],
+        mode: CreateMode,
+    ) -> Result<Option<Vec<u8>>> {
+        let paths = [path.to_owned()];
+        if let Some(znode) = self.data(&paths).await?.pop().flatten() {
+            return Ok(Some(znode.data));
+        }
+        let path = format!("{}{path}", self.chroot);
+        let parents = path.match_indices('/').skip(1);
+        let mut requests: Vec<_> = parents
+            .map(|(end, _)| create_request(&path[..end], &[], CreateMode::Persistent))
+            .collect();
+        requests.push(create_request(&path, data, mode));
+        match self.pipeline(CREATE, requests.into_iter()).await?.pop() {
+            Some((0 | NODE_EXISTS, _)) => {
+                Ok(self.data(&paths).await?.pop().flatten().map(|znode| znode.data))
+            }
+            Some((NO_AUTH | NO_NODE, _)) => Err(ZooKeeperError::CreationDenied(path)),
+            Some((code, _)) => Err(ZooKeeperError::Code(code)),
+            None => Err(ZooKeeperError::Invalid),
+        }
+    }
+
+    /// Ends the session, which deletes its ephemeral znodes.
+    pub async fn close(mut self) -> Result<()> {
+        self.pipeline(CLOSE_SESSION, [Vec::new()].into_iter())
+            .await
+            .map(drop)
     }
 
     async fn read<T>(
@@ -236,6 +293,17 @@ impl ZooKeeper {
         };
         Ok(tokio::try_join!(send, receive)?.1)
     }
+}
+
+fn create_request(path: &str, data: &[u8], mode: CreateMode) -> Vec<u8> {
+    const ACL_COUNT: i32 = 1;
+    const ALL_PERMISSIONS: i32 = 31;
+    let mut body = [sized(path.as_bytes()), sized(data)].concat();
+    body.put_i32(ACL_COUNT);
+    body.put_i32(ALL_PERMISSIONS);
+    body.extend([sized(b"world"), sized(b"anyone")].concat());
+    body.put_i32(mode as i32);
+    body
 }
 
 fn sized(bytes: &[u8]) -> Vec<u8> {

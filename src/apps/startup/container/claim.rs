@@ -1,0 +1,302 @@
+//! Ensures that only one of the brokers that share a ZooKeeper starts as a single KRaft node (decision 48).
+//!
+//! An ephemeral znode excludes other brokers while the node runs, and a persistent one while it is stopped. A file in each
+//! broker's volume keeps the outcome if ZooKeeper loses its data.
+
+use std::fmt::Display;
+use std::future::pending;
+use std::time::Duration;
+use std::{fs, thread};
+
+use anyhow::{Context as _, Error, Result, anyhow, ensure};
+use ottla_base::ids::random_id;
+use ottla_config::zookeeper::ZooKeeperSettings;
+use ottla_config::{Address, BrokerConfig, ClientConfig, Settings as _, keys};
+use ottla_offline::config;
+use ottla_peers::Security;
+use ottla_peers::zookeeper::{CreateMode, ZooKeeper};
+use tokio::runtime::Handle;
+use tokio::sync::oneshot;
+use tokio::time::{Instant, sleep, timeout};
+use tracing::{info, warn};
+
+use super::zookeeper::GENERATED_ID;
+use crate::directories::is_empty;
+
+pub const GRANTED_FILE: &str = "zookeeper-claim-granted";
+pub const REFUSED_FILE: &str = "zookeeper-claim-refused";
+/// Persistent; has the name of the first broker.
+const OWNER: &str = "/ottla/owner";
+/// Ephemeral; has a random id of the running process.
+const RUNNING: &str = "/ottla/running";
+
+const SESSION_TIMEOUT: Duration = Duration::from_secs(6);
+/// The checks also keep the session alive.
+const CHECK_INTERVAL: Duration = Duration::from_millis(500);
+const CHECK_TIMEOUT: Duration = Duration::from_secs(10);
+/// ZooKeeper usually starts at the same time as the node, and takes longer.
+const CONNECT_WAIT_MAX: Duration = Duration::from_secs(120);
+
+/// The claim of this node, which a thread renews. The default is for nodes without ZooKeeper.
+#[derive(Default)]
+pub struct Claim(Option<Renewal>);
+
+struct Renewal {
+    conflict: oneshot::Receiver<Conflict>,
+    ended: oneshot::Receiver<()>,
+}
+
+impl Claim {
+    /// Waits for ZooKeeper. Fails unless this node is its only broker.
+    pub async fn acquire(zookeeper: &ClientConfig, config: &BrokerConfig) -> Result<Self> {
+        check_node(config)?;
+        let settings = ZooKeeperSettings::of(zookeeper)?;
+        let mut client = ClaimClient {
+            security: Security::open(settings.connection)?,
+            servers: settings.servers,
+            chroot: settings.chroot,
+            session: None,
+            name: broker_name(config),
+            process_id: random_id().to_string(),
+            is_granted: config.metadata_log_dir.join(GRANTED_FILE).exists(),
+            is_failing: false,
+        };
+        if let Some(conflict) = client.acquire().await? {
+            if !client.is_granted && matches!(conflict, Conflict::Owner(_) | Conflict::Running) {
+                create_marker(config, REFUSED_FILE)?;
+            }
+            return Err(conflict.to_error());
+        }
+        create_marker(config, GRANTED_FILE)?;
+        client.is_granted = true;
+        warn!(
+            "starting as a single KRaft node for development; ZooKeeper is unused, except to refuse further brokers"
+        );
+        let (sender, conflict) = oneshot::channel();
+        let ((end, ended), runtime) = (oneshot::channel(), Handle::current());
+        // The future of the login is not `Send`, so it cannot be a task.
+        thread::Builder::new()
+            .name("zookeeper-claim".to_owned())
+            .spawn(move || {
+                runtime.block_on(client.renew(sender));
+                drop(end);
+            })?;
+        Ok(Self(Some(Renewal { conflict, ended })))
+    }
+
+    /// Resolves when another broker uses the ZooKeeper. The node must then stop.
+    pub async fn lost(&mut self) -> Error {
+        let Some(renewal) = &mut self.0 else {
+            return pending().await;
+        };
+        match (&mut renewal.conflict).await {
+            Ok(conflict) => conflict.to_error(),
+            Err(_) => anyhow!("the thread that checks ZooKeeper has panicked"),
+        }
+    }
+
+    /// Closes the session, so that the next start need not wait for its timeout.
+    pub async fn release(self) {
+        if let Some(Renewal { conflict, ended }) = self.0 {
+            drop(conflict);
+            let _ = timeout(4 * CHECK_INTERVAL, ended).await;
+        }
+    }
+}
+
+/// Runs the checks that need no ZooKeeper. Writes nothing.
+pub fn check_node(config: &BrokerConfig) -> Result<()> {
+    for (key, replicas) in [
+        (
+            keys::DEFAULT_REPLICATION_FACTOR.name(),
+            config.get(keys::DEFAULT_REPLICATION_FACTOR),
+        ),
+        (
+            keys::OFFSETS_TOPIC_REPLICATION_FACTOR.name(),
+            config.get(keys::OFFSETS_TOPIC_REPLICATION_FACTOR).into(),
+        ),
+    ] {
+        ensure!(
+            replicas <= 1,
+            refusal(format!("{key}={replicas} requires several brokers"))
+        );
+    }
+    if config.metadata_log_dir.join(GRANTED_FILE).exists() {
+        return Ok(());
+    }
+    let refused = config.metadata_log_dir.join(REFUSED_FILE);
+    ensure!(
+        !refused.exists(),
+        refusal(format!(
+            "an earlier start found another broker ({})",
+            refused.display()
+        ))
+    );
+    match config::directories(config).iter().find(|dir| !is_empty(dir)) {
+        Some(dir) => Err(refusal(format!("{} is not empty", dir.display()))),
+        None => Ok(()),
+    }
+}
+
+fn refusal(reason: impl Display) -> Error {
+    anyhow!(
+        "KAFKA_ZOOKEEPER_CONNECT: Ottla accepts this variable only for a single new broker, but {reason}. For several brokers, \
+         configure KRaft with KAFKA_PROCESS_ROLES, KAFKA_NODE_ID, KAFKA_CONTROLLER_QUORUM_VOTERS, KAFKA_CONTROLLER_LISTENER_NAMES \
+         and CLUSTER_ID. To keep the data of Apache Kafka, convert it with `ottla zookeeper import`. To start without data, give \
+         the broker and ZooKeeper new volumes"
+    )
+}
+
+fn create_marker(config: &BrokerConfig, name: &str) -> Result<()> {
+    let dir = &config.metadata_log_dir;
+    let created = fs::create_dir_all(dir).and_then(|()| fs::write(dir.join(name), ""));
+    created.map_err(|error| {
+        anyhow!(
+            "failed to write to {}: {error}. The user of the container must own this directory",
+            dir.display()
+        )
+    })
+}
+
+/// Returns a name that differs between the brokers of a cluster: the configured id, or else the advertised addresses.
+fn broker_name(config: &BrokerConfig) -> String {
+    if config.node_id != GENERATED_ID {
+        return format!("broker {}", config.node_id);
+    }
+    let host_name = nix::unistd::gethostname().unwrap_or_default();
+    let addresses = config.listeners.broker().map(|listener| {
+        let advertised = listener.advertised.as_ref();
+        match advertised.map_or((listener.host.as_str(), listener.port), |at| (&at.host, at.port)) {
+            ("" | "0.0.0.0" | "::", port) => format!("{}:{port}", host_name.display()),
+            (host, port) => format!("{host}:{port}"),
+        }
+    });
+    format!("the broker at {}", Vec::from_iter(addresses).join(","))
+}
+
+enum Conflict {
+    KafkaBroker,
+    Topics,
+    Owner(String),
+    Running,
+}
+
+impl Conflict {
+    fn to_error(&self) -> Error {
+        match self {
+            Self::KafkaBroker => refusal("a broker of Apache Kafka is registered in this ZooKeeper"),
+            Self::Topics => refusal("this ZooKeeper has topics"),
+            Self::Owner(name) => refusal(format!("{} has claimed this ZooKeeper", name.escape_debug())),
+            Self::Running => refusal("another broker is running with this ZooKeeper"),
+        }
+    }
+}
+
+struct ClaimClient {
+    servers: Vec<Address>,
+    chroot: String,
+    security: Security,
+    session: Option<ZooKeeper>,
+    name: String,
+    process_id: String,
+    /// Whether the volume has won the claim before. The name of the broker may have changed since.
+    is_granted: bool,
+    is_failing: bool,
+}
+
+impl ClaimClient {
+    async fn acquire(&mut self) -> Result<Option<Conflict>> {
+        let (start, mut expiry) = (Instant::now(), None);
+        loop {
+            match self.check().await {
+                // The znode may be that of a killed predecessor. ZooKeeper rounds its expiry up by at most half a timeout.
+                Ok(Some(Conflict::Running)) => {
+                    let granted = self
+                        .session
+                        .as_ref()
+                        .map_or(SESSION_TIMEOUT, |session| session.session_timeout);
+                    let expiry = *expiry.get_or_insert_with(|| {
+                        info!("waiting for the ZooKeeper session of another process to expire");
+                        Instant::now() + 3 * granted
+                    });
+                    if Instant::now() > expiry {
+                        return Ok(Some(Conflict::Running));
+                    }
+                }
+                Ok(conflict) => return Ok(conflict),
+                Err(error) if start.elapsed() > CONNECT_WAIT_MAX => {
+                    return Err(refusal(format!(
+                        "it cannot check ZooKeeper for other brokers ({error})"
+                    )));
+                }
+                // A restart of ZooKeeper extends all sessions.
+                Err(_) => expiry = None,
+            }
+            sleep(CHECK_INTERVAL).await;
+        }
+    }
+
+    /// Repeats the check until there is a conflict, or the receiver is dropped. The node continues while ZooKeeper is unavailable.
+    async fn renew(mut self, mut sender: oneshot::Sender<Conflict>) {
+        while timeout(CHECK_INTERVAL, sender.closed()).await.is_err() {
+            if let Ok(Some(conflict)) = self.check().await {
+                let _ = sender.send(conflict);
+                return;
+            }
+        }
+        if let Some(session) = self.session {
+            let _ = session.close().await;
+        }
+    }
+
+    /// Looks for other brokers, and creates the missing znodes. After a failure, the next call tries the next server.
+    async fn check(&mut self) -> Result<Option<Conflict>> {
+        let result = timeout(CHECK_TIMEOUT, self.try_check()).await;
+        let result = result.unwrap_or_else(|_| Err(anyhow!("the request timed out")));
+        match (&result, self.is_failing) {
+            (Err(error), false) => info!(%error, "ZooKeeper is unavailable; retrying"),
+            (Ok(_), true) => info!("ZooKeeper is available"),
+            _ => {}
+        }
+        self.is_failing = result.is_err();
+        if self.is_failing {
+            self.session = None;
+            self.servers.rotate_left(1);
+        }
+        result
+    }
+
+    async fn try_check(&mut self) -> Result<Option<Conflict>> {
+        let server = self.servers.first().context("zookeeper.connect is empty")?;
+        let session = match self.session.take() {
+            Some(session) => session,
+            None => ZooKeeper::connect(server, &self.chroot, &self.security, SESSION_TIMEOUT).await?,
+        };
+        let session = self.session.insert(session);
+        session.sync().await?;
+        let znodes = session
+            .data(&["/brokers/ids", "/brokers/topics"].map(str::to_owned))
+            .await?;
+        for (znode, conflict) in znodes.into_iter().zip([Conflict::KafkaBroker, Conflict::Topics]) {
+            if znode.is_some_and(|znode| znode.has_children) {
+                return Ok(Some(conflict));
+            }
+        }
+        const DELETED: &str = "a znode was deleted during the check";
+        let (name, process_id) = (self.name.as_bytes(), self.process_id.as_bytes());
+        let owner = session
+            .read_or_create(OWNER, name, CreateMode::Persistent)
+            .await?
+            .context(DELETED)?;
+        if owner != name && !self.is_granted {
+            return Ok(Some(Conflict::Owner(
+                String::from_utf8_lossy(&owner).into_owned(),
+            )));
+        }
+        let running = session
+            .read_or_create(RUNNING, process_id, CreateMode::Ephemeral)
+            .await?
+            .context(DELETED)?;
+        Ok((running != process_id).then_some(Conflict::Running))
+    }
+}
