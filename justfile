@@ -60,6 +60,10 @@ audit:
 test *arguments:
     cargo test "$@"
 
+# Run the Rust tests with the system calls that macOS uses. The simulator supports only those of Linux.
+test-portable *arguments:
+    cargo test --workspace --exclude ottla-simulator --exclude ottla-checker --exclude ottla-bench-driver --features ottla-base/portable "$@"
+
 # Run the tests of the history checker and the benchmark driver, which are not default members. The last two packages select the features of `cargo test`.
 test-other-members:
     cargo test --lib --bins -p ottla-checker -p ottla-bench-driver -p ottla -p ottla-test-features
@@ -143,32 +147,40 @@ bench-smoke:
     benches/tiered --smoke
     benches/failover --rounds 1 --broker ottla --client java --scenario controller --scenario transactions
 
-# Build the Debian package and the tarball.
+# Build the optimized binaries for Linux and macOS on an architecture: x86_64 or aarch64.
+binaries machine=arch():
+    packaging/build "$1-unknown-linux-gnu" --release
+    packaging/build "$1-apple-darwin" --release
+
+# Build the tarballs, the Debian package and the RPM. `--binary FILE...` packages existing binaries.
 package *arguments:
     packaging/release --out "$PACKAGES" "$@"
 
 # Install the Debian package on this machine, and write and read a record. Needs root.
 package-test:
-    dpkg --install "$PACKAGES"/*.deb
+    dpkg --install "$PACKAGES"/*_"$(dpkg --print-architecture)".deb
     timeout 120 sh -ec 'runuser -u ottla -- ottla /etc/ottla/server.properties & trap "kill $!" EXIT; packaging/round-trip ottla'
 
 # Build and try the three images from the tarball, and save them beside it. The arguments are those of `docker build`.
 images *arguments:
     packaging/images "$@"
 
-# Package the Helm chart.
-chart:
-    helm lint --strict packaging/helm/ottla
-    helm package packaging/helm/ottla --destination "$PACKAGES"
+# Package the Helm chart for the images below this path of a registry.
+chart path:
+    packaging/chart "$1"
 
 # Check that the files of a release have the version of this tag, and write their checksums.
 checksums tag:
     cd "$PACKAGES" && ls ottla_"${1#v}"_*.deb && helm show chart "ottla-${1#v}.tgz" | grep -Fx "appVersion: ${1#v}"
     cd "$PACKAGES" && sha256sum install.sh ottla* >SHA256SUMS
 
-# Push the images and the chart of a release below this path of a registry.
-publish path:
-    packaging/publish "$1"
+# Sign the checksums. The arguments are those of `cosign sign-blob`, such as --key.
+sign *arguments:
+    cosign sign-blob --bundle "$PACKAGES/SHA256SUMS.sigstore.json" "$@" "$PACKAGES/SHA256SUMS"
+
+# Push the images and the chart of a release below this path of a registry, and sign them. The arguments are those of `cosign sign`.
+publish path *arguments:
+    packaging/publish "$@"
 
 # Run everything except the audit. This takes hours and needs root.
-full: check test test-other-members simulate-nightly count compat-full upstream containers bench-smoke fuzz
+full: check test test-portable test-other-members simulate-nightly count compat-full upstream containers bench-smoke fuzz

@@ -17,11 +17,11 @@ jobs:
     strategy:
       fail-fast: false
       matrix:
-        recipe: [audit, check, test test-other-members, simulate-nightly, count, compat-full, upstream, containers, bench-smoke, fuzz]
+        recipe: [audit, check, test test-other-members, test-portable, simulate-nightly, count, compat-full, upstream, containers, bench-smoke, fuzz]
     runs-on: ubuntu-24.04
     timeout-minutes: 360
     steps:
-      - uses: actions/checkout@v5
+      - uses: actions/checkout@08c6903cd8c0fde910a37f88322edcfb5dd907a8 # v5.0.0
         with:
           persist-credentials: false
           # The checks of upgrades build the previous version.

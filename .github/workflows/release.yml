@@ -1,4 +1,5 @@
-# Builds the files of a release with the recipes of the justfile. A tag such as v0.1.0 also creates a draft, which a maintainer publishes.
+# Runs the tests, and builds the files of a release with the recipes of the justfile. A tag such as v0.1.0 also creates a draft, which a
+# maintainer publishes. CONTRIBUTING.md describes the two variables of the repository.
 name: release
 
 on:
@@ -11,72 +12,83 @@ permissions:
 
 env:
   JUST: just@1.59.0
+  MAINTAINER: ${{ vars.MAINTAINER }}
+  REGISTRY_PATH: ${{ vars.REGISTRY_PATH }}
 
 jobs:
+  tests:
+    uses: ./.github/workflows/ci.yml
+
   packages:
+    needs: tests
     strategy:
       matrix:
         runner: [ubuntu-24.04, ubuntu-24.04-arm]
     runs-on: ${{ matrix.runner }}
-    timeout-minutes: 90
-    # The image determines the compiler, and the oldest glibc on which the binary runs.
-    container: rust:1.95.0-bookworm
+    timeout-minutes: 180
     steps:
-      - uses: actions/checkout@v5
+      - run: echo "${MAINTAINER:?}" "${REGISTRY_PATH:?}"
+      - uses: actions/checkout@08c6903cd8c0fde910a37f88322edcfb5dd907a8 # v5.0.0
         with:
           persist-credentials: false
-      # The checkout belongs to another user than that of the container.
-      - run: git config --global --add safe.directory "$GITHUB_WORKSPACE"
-      - run: cargo install --locked --debug "$JUST"
-      - run: just package
-      - run: just package-test
-      - uses: actions/upload-artifact@v5
+      - run: rustup toolchain install && cargo install --locked --debug "$JUST" && packaging/install-tools
+      - run: just binaries
+      - run: just package --binary target/*-linux-gnu/release/ottla target/*-darwin/release/ottla
+      - run: sudo env "PATH=$PATH" just package-test
+      - run: just images --label "org.opencontainers.image.source=$GITHUB_SERVER_URL/$GITHUB_REPOSITORY"
+      - uses: actions/upload-artifact@330a01c490aca151604b8cf639adc76d48f6c5d4 # v5.0.0
         with:
-          name: packages-${{ matrix.runner }}
+          name: packages-${{ runner.arch }}
           path: target/packages/
           if-no-files-found: error
 
-  images:
+  macos:
     needs: packages
     strategy:
       matrix:
-        runner: [ubuntu-24.04, ubuntu-24.04-arm]
+        runner: [macos-15, macos-15-intel]
     runs-on: ${{ matrix.runner }}
-    timeout-minutes: 30
+    timeout-minutes: 20
     steps:
-      - uses: actions/checkout@v5
+      - uses: actions/checkout@08c6903cd8c0fde910a37f88322edcfb5dd907a8 # v5.0.0
         with:
           persist-credentials: false
-      - run: rustup toolchain install && cargo install --locked --debug "$JUST"
-      - uses: actions/download-artifact@v5
+      - uses: actions/download-artifact@634f93cb2916e3fdff6788551b99b062d0335ce0 # v5.0.0
         with:
-          name: packages-${{ matrix.runner }}
+          name: packages-${{ runner.arch }}
           path: target/packages
-      - run: just images
-      - uses: actions/upload-artifact@v5
-        with:
-          name: images-${{ matrix.runner }}
-          path: target/packages/*-images-*
-          if-no-files-found: error
+      - run: sh target/packages/install.sh && packaging/try ~/.local/bin/ottla
 
   draft:
     if: github.ref_type == 'tag'
-    needs: images
+    needs: macos
     runs-on: ubuntu-24.04
     timeout-minutes: 30
     permissions:
       contents: write
+      # The signature and the provenance use the identity of this workflow, so there is no key to protect.
+      id-token: write
+      attestations: write
     steps:
-      - uses: actions/checkout@v5
+      - uses: actions/checkout@08c6903cd8c0fde910a37f88322edcfb5dd907a8 # v5.0.0
         with:
           persist-credentials: false
       - run: rustup toolchain install && cargo install --locked --debug "$JUST"
-      - uses: actions/download-artifact@v5
+      - uses: sigstore/cosign-installer@faadad0cce49287aee09b3a48701e75088a2c6ad # v4.0.0
+      - uses: actions/download-artifact@634f93cb2916e3fdff6788551b99b062d0335ce0 # v5.0.0
         with:
           path: target/packages
           merge-multiple: true
-      - run: just chart
+      - run: just chart "$REGISTRY_PATH"
       - run: just checksums "$GITHUB_REF_NAME"
-      - run: gh release create "$GITHUB_REF_NAME" --draft --verify-tag --title "Ottla ${GITHUB_REF_NAME#v}" --notes "See CHANGELOG.md." target/packages/*
+      - run: just sign --yes
+      - id: provenance
+        uses: actions/attest-build-provenance@977bb373ede98d70efdf65b84cb5f73e068dcc2a # v3.0.0
+        with:
+          subject-checksums: target/packages/SHA256SUMS
+      - run: |
+          cp "$PROVENANCE" target/packages/provenance.sigstore.json
+          gh release create "$GITHUB_REF_NAME" --draft --verify-tag --title "Ottla ${GITHUB_REF_NAME#v}" --notes "See CHANGELOG.md." target/packages/*
         env:
           GH_TOKEN: ${{ github.token }}
+          PROVENANCE: ${{ steps.provenance.outputs.bundle-path }}

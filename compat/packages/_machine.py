@@ -16,7 +16,7 @@ ENVIRONMENT = ["env", "-i", "PATH=/usr/sbin:/usr/bin:/sbin:/bin"]
 
 def root_directory(ctx, with_systemd):
     archive = debian_archive(ctx)
-    root = TARGET / ("debian-systemd" if with_systemd else "debian-minimal")
+    root = TARGET / ("debian-systemd-rpm" if with_systemd else "debian-minimal")
 
     def unpack():
         shutil.rmtree(root, ignore_errors=True)
@@ -24,7 +24,7 @@ def root_directory(ctx, with_systemd):
         run(["tar", "--numeric-owner", "-xf", archive, "-C", root])
         if with_systemd:
             shutil.copy("/etc/resolv.conf", root / "etc")
-            run(["chroot", root, "sh", "-c", "apt-get update && apt-get install --yes --no-install-recommends systemd"])
+            run(["chroot", root, "sh", "-c", "apt-get update && apt-get install --yes --no-install-recommends systemd rpm"])
         # Debian's installer writes this file, but debootstrap does not.
         (root / "etc/hosts").write_text("127.0.0.1 localhost\n")
 

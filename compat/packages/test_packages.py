@@ -20,6 +20,7 @@ from harness import COMPAT, eventually, expect_eq, expect_in
 pytestmark = [pytest.mark.containers, pytest.mark.ottla, pytest.mark.timeout(2700)]
 
 RELEASE = COMPAT.parent / "packaging" / "release"
+GUIDE = COMPAT.parent / "docs/using/install.md"
 CONFIG = "/etc/ottla/server.properties"
 INSTALL = "dpkg --install /packages/*.deb"
 # Installs the same files with a higher version and another default configuration.
@@ -141,6 +142,41 @@ def test_systemd_service(ctx, packages):
         assert "status=31/SYS" not in debian.out("journalctl --unit ottla")
 
 
+def test_systemd_reports_a_failed_or_waiting_start(ctx, packages):
+    """The unit fails with an invalid setting, and has a status text while it waits for a quorum."""
+    with machine(ctx, packages, boot=True) as debian:
+        eventually(lambda: debian.sh("systemctl is-active multi-user.target"), "systemd has started")
+        debian.sh(f"{INSTALL}; echo num.partitions=many >>{CONFIG}; systemctl start --no-block ottla")
+        eventually(lambda: debian.sh("systemctl is-failed ottla"), "systemd stops restarting the node", 120)
+
+        voters = "controller.quorum.voters=1@localhost:9093,2@localhost:9094"
+        debian.sh(f"sed -i /=many/d {CONFIG}; printf '%s\\n' process.roles=broker,controller node.id=1 {voters} >>{CONFIG}")
+        format_command = re.search(r"^sudo -u ottla (ottla format .*)", GUIDE.read_text(), re.MULTILINE)[1]
+        debian.sh(f"CLUSTER_ID=b3R0bGEtcGFja2FnZXMtMQ; {format_command}", "ottla")
+        debian.sh("systemctl reset-failed ottla; systemctl start --no-block ottla")
+        eventually(lambda: "majority of the controllers" in debian.out("systemctl show ottla --property StatusText"), "the unit has a status")
+
+
+def test_rpm(ctx, packages):
+    """The service of the RPM keeps running during a new installation, and its data survives a removal."""
+    # Debian's packages are not in the database of rpm.
+    rpm = "rpm --force-debian --nodeps"
+    with machine(ctx, packages, boot=True) as debian:
+        eventually(lambda: debian.sh("systemctl is-active multi-user.target"), "systemd has started")
+        debian.sh(f"{rpm} --install /packages/*.rpm; rpm --verify --nodeps ottla")
+        assert re.search(r"^glibc >= 2\.\d+$", debian.out("rpm --query --requires ottla"), re.MULTILINE)
+        assert debian.out(f"stat -c '%U:%G %a' {CONFIG} /var/lib/ottla") == "root:ottla 640\nottla:ottla 750", "owners and modes"
+        assert debian.out("systemd-analyze verify --man=no ottla.service 2>&1") == "", "warnings about the unit"
+        debian.sh(f"echo num.partitions=7 >>{CONFIG}; systemctl enable --now ottla")
+        write_record(debian)
+        assert "systemctl restart ottla" in debian.out(f"{rpm} --reinstall /packages/*.rpm")
+        debian.sh(f"systemctl is-active ottla; grep num.partitions=7 {CONFIG}")
+
+        debian.sh(f"{rpm} --erase ottla; test ! -e /usr/bin/ottla; test -e {CONFIG}.rpmsave; ! systemctl is-active ottla")
+        debian.sh(f"{rpm} --install /packages/*.rpm; systemctl start ottla")
+        expect_record(debian)
+
+
 def drop_in(debian, name, settings):
     directory = "/etc/systemd/system/ottla.service.d"
     debian.sh(f"mkdir -p {directory}; echo {shlex.quote(settings)} >{directory}/{name}.conf; systemctl daemon-reload")
@@ -152,7 +188,7 @@ def replace_kafka(debian):
     debian.sh("systemctl start ottla", rc=1)
     eventually(lambda: "Read-only file system" in debian.out("journalctl --unit ottla"), "the log names the reason")
     debian.sh(f"useradd --system kafka; chown -R kafka: /var/lib/kafka; install -D -m 644 {CONFIG} /etc/kafka/server.properties")
-    drop_in(debian, "kafka", re.search(r"```ini\n(.*?)```", (COMPAT.parent / "docs/using/install.md").read_text(), re.DOTALL)[1])
+    drop_in(debian, "kafka", re.search(r"```ini\n(.*?)```", GUIDE.read_text(), re.DOTALL)[1])
     debian.sh("systemctl restart ottla")
     expect_record(debian)
 

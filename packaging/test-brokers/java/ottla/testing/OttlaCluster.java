@@ -137,7 +137,7 @@ public final class OttlaCluster implements AutoCloseable {
     /** Extracts the program from the jar, once per JVM. */
     private static synchronized Path binary() throws IOException {
         if (binary == null) {
-            String platform = System.getProperty("os.name") + "-" + System.getProperty("os.arch");
+            String platform = System.getProperty("os.name").replace(" ", "") + "-" + System.getProperty("os.arch");
             try (var resource = OttlaCluster.class.getResourceAsStream(platform + "/ottla")) {
                 if (resource == null) {
                     throw new IllegalStateException("this jar contains no Ottla binary for " + platform);

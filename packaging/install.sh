@@ -43,9 +43,13 @@ main() {
         shift 2
     done
     [ -n "$prefix" ] || fail "HOME is not set; choose a directory with --prefix"
-    [ "$(uname -s)" = Linux ] || fail "Ottla runs on Linux, but this system is $(uname -s)"
+    case $(uname -s) in
+    Linux) system=linux checksum=sha256sum needs="glibc 2.26" ;;
+    Darwin) system=macos checksum="shasum -a 256" needs="macOS 13" ;;
+    *) fail "Ottla runs on Linux and macOS, but this system is $(uname -s)" ;;
+    esac
 
-    name=ottla-$version-linux-$(uname -m)
+    name=ottla-$version-$system-$(uname -m | sed s/arm64/aarch64/)
     # The temporary directory is below the prefix, because /tmp may forbid running programs, and because a rename
     # within a file system replaces the binary of a running broker safely.
     { mkdir -p "$prefix/bin" && work=$(mktemp -d "$prefix/bin/.ottla-XXXXXX"); } ||
@@ -57,11 +61,11 @@ main() {
     expected=$(awk -v file="$name.tar.gz" '$2 == file { print $1 }' "$work/SHA256SUMS")
     [ -n "$expected" ] || fail "$from/SHA256SUMS does not list $name.tar.gz, the tarball for this machine"
     fetch "$name.tar.gz"
-    actual=$(sha256sum <"$work/$name.tar.gz")
+    actual=$($checksum <"$work/$name.tar.gz")
     [ "${actual%% *}" = "$expected" ] || fail "the checksum of $name.tar.gz differs from SHA256SUMS; nothing was installed"
 
     tar -xzof "$work/$name.tar.gz" -C "$work"
-    "$work/$name/bin/ottla" --version >/dev/null || fail "the binary does not run on this system; it needs glibc and libgcc_s"
+    "$work/$name/bin/ottla" --version >/dev/null || fail "the binary does not run on this system; it needs $needs or newer"
     cp -R "$work/$name/share" "$prefix/"
     mv -f "$work/$name/bin/ottla" "$prefix/bin/ottla"
 
