@@ -182,6 +182,24 @@ def test_bitnami(ctx):
 
 
 @pytest.mark.timeout(1800)
+def test_volumes(ctx):
+    """The node uses a volume at wurstmeister's log directory, and log.dir does not hide its data."""
+    data = volume(ctx)
+    stop(ctx, start(ctx, "--user=root", "-v", f"{data}:/kafka/kafka-logs-broker", *variables(APACHE), TOOLS))
+    options = ("--user=root", "-v", f"{data}:/var/lib/kafka/data", "--env=KAFKA_LOG_DIR=/tmp/other", *variables(APACHE))
+    for script in ("/etc/kafka/docker/run", "/etc/confluent/docker/run"):
+        refuses(ctx, "the existing data is in /var/lib/kafka/data", *options, TOOLS, script)
+
+
+@pytest.mark.timeout(1800)
+def test_bitnami_precedence(ctx):
+    """Bitnami's mounted file takes precedence over variables, and an override over its standalone default."""
+    file = write(ctx.work_dir / "server.properties", {"advertised.listeners": "PLAINTEXT://from-the-file:9092"})
+    start(ctx, "-v", f"{file}:/bitnami/kafka/config/server.properties", *variables(BITNAMI), TOOLS, ready="known as from-the-file")
+    refuses(ctx, "STORAGE_FORMAT_ARGS", *variables(BITNAMI), SCRATCH, "--override=controller.quorum.bootstrap.servers=other:9093")
+
+
+@pytest.mark.timeout(1800)
 def test_mounted_files(ctx):
     """A mounted server.properties, and a key store in /etc/kafka/secrets."""
     files = ctx.work_dir / "files"

@@ -6,7 +6,7 @@ import signal
 import subprocess
 
 import pytest
-from _zookeeper import Node, ZooKeeper, start
+from _zookeeper import Node, ZooKeeper, program, start
 
 from beside import Beside
 from harness import eventually
@@ -156,6 +156,17 @@ def test_apache_kafka(ctx, zookeeper):
     before = files()
     Container(ctx, zookeeper, 2, {"log.dirs": kafka.settings["log.dirs"], "zookeeper.connect": f"{zookeeper.address}/empty"}).exits("is not empty")
     assert files() == before
+
+
+@pytest.mark.parametrize("pattern", ["literal", "prefixed"])
+def test_acls_in_zookeeper(ctx, zookeeper, pattern):
+    """ACLs that a tool writes to ZooKeeper stop the node, and prevent a start."""
+    broker = Container(ctx, zookeeper, 1)
+    assert broker.serves()
+    ctx.sh(*program("kafka.admin.AclCommand", "--authorizer-properties", f"zookeeper.connect={zookeeper.settings['zookeeper.connect']}",
+                    "--add", "--deny-principal", "User:*", "--topic", "secret", "--resource-pattern-type", pattern))
+    broker.exits("has ACLs")
+    Container(ctx, zookeeper, 1).refuses("has ACLs")
 
 
 def test_replicas(ctx, zookeeper):

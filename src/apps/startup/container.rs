@@ -16,7 +16,7 @@ mod zookeeper;
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 
-use anyhow::{Context as _, Result};
+use anyhow::{Context as _, Result, anyhow};
 use clap::Parser as _;
 use ottla_broker::CreateTopic;
 use ottla_config::broker::NO_FILE;
@@ -26,7 +26,7 @@ use tracing::info;
 
 const MOUNTED_FILES: [&str; 3] = [
     "/mnt/shared/config/server.properties",
-    "/bitnami/kafka/config/server.properties",
+    bitnami::MOUNTED_FILE,
     "/opt/kafka/config/server.properties",
 ];
 const PREFIX: &str = "KAFKA_";
@@ -36,7 +36,7 @@ const CLUSTER_IDS: [&str; 3] = ["CLUSTER_ID", "KAFKA_KRAFT_CLUSTER_ID", "KAFKA_C
 /// Several settings, one on each line. The Helm chart uses it.
 const PROPERTIES: &str = "OTTLA_PROPERTIES";
 const FORMAT_ARGUMENTS: &str = "STORAGE_FORMAT_ARGS";
-/// Variables that are no settings, and that other code reads or reports.
+/// Variables that are not settings, and that other code reads or reports.
 const NO_SETTINGS: &[&str] = &[
     "KAFKA_HOME",
     "KAFKA_JMX_HOSTNAME",
@@ -104,6 +104,8 @@ pub struct Container {
     pub settings: ContainerSettings,
     pub cluster_id: Option<String>,
     pub(crate) format: FormatArguments,
+    /// Whether `format.standalone` is only the default of Bitnami's image.
+    pub(crate) is_standalone_by_default: bool,
     /// Topics that each start creates if they are missing.
     pub(crate) topics: Vec<CreateTopic>,
     /// The `zookeeper.*` settings, if the node replaces a broker that uses ZooKeeper.
@@ -159,7 +161,9 @@ impl Container {
         // sufficient.
         let is_there =
             |dir: &&&str| exists(Path::new(dir)) || dir.starts_with(BITNAMI) && exists(Path::new(BITNAMI));
-        let data = DATA.iter().find(is_there);
+        let is_formatted = |dir: &&&str| exists(&Path::new(dir).join("meta.properties"));
+        let formatted = DATA.iter().chain([&OWN_DATA]).find(is_formatted);
+        let data = formatted.or_else(|| DATA.iter().find(is_there));
         let own = |(key, value): (&str, &str)| (key.to_owned(), value.to_owned());
         container.settings.defaults = vec![
             own(("log.dirs", data.unwrap_or(&OWN_DATA))),
@@ -200,7 +204,10 @@ impl Container {
         self.cluster_id = ids.into_iter().flatten().find(|id| !id.is_empty());
         if let Some(arguments) = variables.get(FORMAT_ARGUMENTS) {
             let words = [FORMAT_ARGUMENTS].into_iter().chain(arguments.split_whitespace());
-            self.format = FormatArguments::try_parse_from(words).context(FORMAT_ARGUMENTS)?;
+            // Clap's full message quotes the argument, which may contain a password.
+            self.format = FormatArguments::try_parse_from(words).map_err(|error| {
+                anyhow!("{FORMAT_ARGUMENTS}: {}; see `ottla format --help`", error.kind())
+            })?;
         }
         let lines = variables.remove(PROPERTIES).unwrap_or_default();
         for line in lines.lines().filter(|line| !line.trim().is_empty()) {
@@ -211,9 +218,16 @@ impl Container {
         for (name, value) in variables {
             let matches = |prefix: &&str| name.starts_with(prefix);
             if let Some((reason, _)) = IGNORED.iter().find(|(_, prefixes)| prefixes.iter().any(matches)) {
-                self.ignored.entry(reason).or_default().push(name);
+                self.ignore(reason, name);
             } else if let Some(key) = setting(&name) {
-                self.settings.variables.push((name, key, value));
+                // Bitnami's image does not apply variables to this file, so they must not replace its security settings.
+                if self.file.as_deref() == Some(Path::new(bitnami::MOUNTED_FILE))
+                    && self.file_values.contains_key(&key)
+                {
+                    self.ignore("the mounted server.properties takes precedence", name);
+                } else {
+                    self.settings.variables.push((name, key, value));
+                }
             }
         }
         // In all images, `KAFKA_LISTENERS` takes precedence over `KAFKA_CFG_LISTENERS`.
@@ -224,6 +238,10 @@ impl Container {
             zookeeper::translate(self)?;
         }
         bitnami.map_or(Ok(()), |bitnami| bitnami.translate(self))
+    }
+
+    fn ignore(&mut self, reason: &'static str, variable: String) {
+        self.ignored.entry(reason).or_default().push(variable);
     }
 
     /// Returns the value of a setting from the variables or the file, unless it is empty.
@@ -418,5 +436,17 @@ mod tests {
         assert!(container(&[], &MOUNTED_FILES).is_configured());
         let new_volume = container(&[("KAFKA_CFG_NODE_ID", "3")], &["/bitnami"]);
         assert_eq!(default(&new_volume, "log.dirs"), Some("/bitnami/kafka/data"));
+    }
+
+    #[test]
+    fn mounted_certificates_do_not_hide_a_formatted_volume() {
+        let container = container(&[], &["/bitnami", "/data/meta.properties"]);
+        assert_eq!(default(&container, "log.dirs"), Some("/data"));
+    }
+
+    #[test]
+    fn errors_do_not_quote_format_arguments() {
+        let arguments = (FORMAT_ARGUMENTS, "-S SCRAM-SHA-256=[name=a, password=secret]");
+        assert!(!container(&[arguments], &[]).problem.unwrap().contains("secret"));
     }
 }

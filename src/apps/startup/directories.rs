@@ -161,17 +161,24 @@ fn cluster_of<'a>(config: &BrokerConfig, source: ConfigSource<'a>) -> Result<Opt
     if config.is_controller && !has_quorum_settings && is_local {
         return Ok(cluster_id(source));
     }
+    const QUORUM_ADVICE: &str = "Name all controllers in KAFKA_CONTROLLER_QUORUM_VOTERS. For a dynamic quorum, set \
+        STORAGE_FORMAT_ARGS to --standalone on the first controller of a new cluster, and to \
+        --no-initial-controllers on the others";
     let what_to_do = match source {
-        ConfigSource::Variables(container) if config.is_controller && config.voters.is_empty() && !container.format.has_quorum_option() => {
-"Name all controllers in KAFKA_CONTROLLER_QUORUM_VOTERS. For a dynamic quorum, set STORAGE_FORMAT_ARGS to --standalone on the \
-             first controller of a new cluster, and to --no-initial-controllers on the others".to_owned()
-}
-// The images of Apache Kafka, Confluent and Bitnami format such a node automatically, and Compose files rely on that.
-ConfigSource::Variables(container) => {
-let is_only_voter = config.is_controller && (config.voters.len() == 1 || container.format.standalone);
-if is_only_voter || container.cluster_id.is_some() { return Ok(cluster_id(source)); }
-"Set the variable CLUSTER_ID, the same on each node".to_owned()
-}
+        ConfigSource::Variables(container)
+            if config.is_controller && config.voters.is_empty() && !container.format.has_quorum_option() =>
+        {
+            QUORUM_ADVICE.to_owned()
+        }
+        // The images of Apache Kafka, Confluent and Bitnami format such a node automatically, and Compose files rely on that.
+        ConfigSource::Variables(container) => {
+            let is_only_voter =
+                config.is_controller && (config.voters.len() == 1 || container.format.standalone);
+            if is_only_voter || container.cluster_id.is_some() {
+                return Ok(cluster_id(source));
+            }
+            "Set the variable CLUSTER_ID, the same on each node".to_owned()
+        }
         ConfigSource::Nothing | ConfigSource::File(_) => format_advice(config, source),
     };
     bail!(

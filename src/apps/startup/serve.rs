@@ -66,8 +66,18 @@ impl Serve {
     /// Returns the settings from the container's environment, or empty settings if the node does not run in container mode.
     pub fn container(&self) -> Container {
         match self.file() {
-            None if self.container || Container::is_image() => Container::of_process(),
-            // An override could name another ZooKeeper than the file.
+            None if self.container || Container::is_image() => {
+                let mut container = Container::of_process();
+                let has_bootstrap_servers = self
+                    .overrides()
+                    .iter()
+                    .any(|(key, _)| key == "controller.quorum.bootstrap.servers");
+                if container.is_standalone_by_default && has_bootstrap_servers {
+                    container.format.standalone = false;
+                }
+                container
+            }
+            // An override could name a different ZooKeeper than the file does.
             Some(file) if Container::is_image() && self.overrides.is_empty() => {
                 Container::of_zookeeper_file(file).unwrap_or_default()
             }

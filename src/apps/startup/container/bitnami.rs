@@ -8,7 +8,7 @@ use anyhow::{Context as _, Result, ensure};
 
 use super::{BITNAMI_PREFIX, Container};
 
-/// Without the prefix `KAFKA_`. With the suffix `_FILE`, a variable names a file that contains its value.
+/// Variable names without the prefix `KAFKA_`. With the suffix `_FILE`, a variable names a file that contains its value.
 const NAMES: [&str; 11] = [
     "CERTIFICATE_PASSWORD",
     "CLIENT_PASSWORDS",
@@ -22,6 +22,7 @@ const NAMES: [&str; 11] = [
     "TLS_TRUSTSTORE_FILE",
     "TLS_TYPE",
 ];
+pub(super) const MOUNTED_FILE: &str = "/bitnami/kafka/config/server.properties";
 const CERTIFICATE_DIRS: [&str; 2] = ["/bitnami/kafka/config/certs", "/opt/bitnami/kafka/config/certs"];
 const MECHANISMS: &str = "sasl.enabled.mechanisms";
 const DEFAULT_MECHANISMS: &str = "PLAIN,SCRAM-SHA-256,SCRAM-SHA-512";
@@ -65,6 +66,15 @@ impl Variables {
         let listeners = listeners(container);
         if listeners.iter().any(|(_, protocol)| protocol.ends_with("SSL")) {
             self.add_key_stores(container)?;
+        } else {
+            self.report_unused(container, "no listener uses TLS", &["CERTIFICATE_", "TLS_"]);
+        }
+        if !listeners.iter().any(|(_, protocol)| protocol.starts_with("SASL")) {
+            self.report_unused(
+                container,
+                "no listener uses SASL",
+                &["CLIENT_", "CONTROLLER_", "INTER_BROKER_"],
+            );
         }
         for (name, protocol) in listeners {
             if let Some(mode) = container.take(&format!("tls.{}.client.auth", name.replace('_', "."))) {
@@ -83,6 +93,14 @@ impl Variables {
         self.values.get(name).map(String::as_str)
     }
 
+    fn report_unused(&self, container: &mut Container, reason: &'static str, prefixes: &[&str]) {
+        for name in self.values.keys() {
+            if prefixes.iter().any(|prefix| name.starts_with(prefix)) {
+                container.ignore(reason, format!("KAFKA_{name}"));
+            }
+        }
+    }
+
     fn add_quorum(&self, container: &mut Container) {
         const BOOTSTRAP: &str = "controller.quorum.bootstrap.servers";
         const LOCAL: &str = "localhost:9093";
@@ -92,8 +110,14 @@ impl Variables {
             .map(|voters| voters.split(',').count());
         if roles.contains("controller") && voters.is_none() && !container.format.has_quorum_option() {
             let initial = self.get("INITIAL_CONTROLLERS");
-            container.format.standalone =
-                initial.is_none() && container.get(BOOTSTRAP).unwrap_or(LOCAL) == LOCAL;
+            // On the host's network, the local address may belong to another controller.
+            let has_local_port = split(container.get("listeners")).any(|entry| entry.ends_with(":9093"));
+            container.is_standalone_by_default = initial.is_none()
+                && container.get("controller.quorum.voters.command").is_none()
+                && container
+                    .get(BOOTSTRAP)
+                    .is_none_or(|servers| servers == LOCAL && has_local_port);
+            container.format.standalone = container.is_standalone_by_default;
             container.format.initial_controllers = initial.map(str::to_owned);
             container.set_default(BOOTSTRAP, LOCAL);
         }
@@ -189,6 +213,11 @@ impl Variables {
                 );
                 login_module("plain.PlainLoginModule", own, &users)
             } else if mechanism.starts_with("SCRAM") {
+                // A comma ends the password in a credential, and the parser's error would quote the rest.
+                ensure!(
+                    own.is_none_or(|(_, password)| !password.contains(',')),
+                    "with SCRAM, KAFKA_INTER_BROKER_PASSWORD and KAFKA_CONTROLLER_PASSWORD must not contain a comma"
+                );
                 let credentials = users
                     .iter()
                     .map(|(name, password)| format!("{mechanism}=[name={name},password={password}]"));
@@ -317,10 +346,34 @@ mod tests {
     #[test]
     fn a_node_that_names_other_controllers_is_not_standalone() {
         assert!(node(&[]).format.standalone);
+        let local = ("KAFKA_CFG_CONTROLLER_QUORUM_BOOTSTRAP_SERVERS", "localhost:9093");
         assert!(
-            !node(&[("KAFKA_CFG_CONTROLLER_QUORUM_BOOTSTRAP_SERVERS", "a:9093")])
+            node(&[local, ("KAFKA_CFG_LISTENERS", "C://:9093")])
                 .format
                 .standalone
         );
+        for variable in [
+            local,
+            (local.0, "a:9093"),
+            ("KAFKA_CONTROLLER_QUORUM_VOTERS_COMMAND", "cat voters"),
+        ] {
+            assert!(!node(&[variable]).format.standalone, "{variable:?}");
+        }
+    }
+
+    #[test]
+    fn scram_passwords_with_a_comma_are_refused() {
+        let node = node(&[
+            ("KAFKA_CFG_INTER_BROKER_LISTENER_NAME", "A"),
+            ("KAFKA_INTER_BROKER_PASSWORD", "a,b="),
+        ]);
+        assert!(node.problem.unwrap().contains("comma"));
+    }
+
+    #[test]
+    fn unused_security_variables_are_reported() {
+        let variables = [("KAFKA_CLIENT_USERS", "a"), ("KAFKA_TLS_CLIENT_AUTH", "required")];
+        assert_eq!(container(&variables, &[]).ignored.len(), 2);
+        assert!(node(&[]).ignored.is_empty());
     }
 }

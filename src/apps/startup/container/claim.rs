@@ -25,10 +25,22 @@ use crate::directories::is_empty;
 
 pub const GRANTED_FILE: &str = "zookeeper-claim-granted";
 pub const REFUSED_FILE: &str = "zookeeper-claim-refused";
-/// Persistent; has the name of the first broker.
+/// Persistent znode with the name of the first broker.
 const OWNER: &str = "/ottla/owner";
-/// Ephemeral; has a random id of the running process.
+/// Ephemeral znode with a random id of the running process.
 const RUNNING: &str = "/ottla/running";
+/// Znodes whose children belong to a cluster of Apache Kafka. Tools can write ACLs without a broker, and the node would not enforce them.
+const KAFKA_ZNODES: [(&str, Conflict); 9] = [
+    ("/brokers/ids", Conflict::KafkaBroker),
+    ("/brokers/topics", Conflict::Topics),
+    ("/kafka-acl/Cluster", Conflict::Acls),
+    ("/kafka-acl/Group", Conflict::Acls),
+    ("/kafka-acl/Topic", Conflict::Acls),
+    ("/kafka-acl/TransactionalId", Conflict::Acls),
+    ("/kafka-acl-extended/prefixed/Group", Conflict::Acls),
+    ("/kafka-acl-extended/prefixed/Topic", Conflict::Acls),
+    ("/kafka-acl-extended/prefixed/TransactionalId", Conflict::Acls),
+];
 
 const SESSION_TIMEOUT: Duration = Duration::from_secs(6);
 /// The checks also keep the session alive.
@@ -177,6 +189,7 @@ fn broker_name(config: &BrokerConfig) -> String {
 enum Conflict {
     KafkaBroker,
     Topics,
+    Acls,
     Owner(String),
     Running,
 }
@@ -186,6 +199,7 @@ impl Conflict {
         match self {
             Self::KafkaBroker => refusal("a broker of Apache Kafka is registered in this ZooKeeper"),
             Self::Topics => refusal("this ZooKeeper has topics"),
+            Self::Acls => refusal("this ZooKeeper has ACLs, which the node would not enforce"),
             Self::Owner(name) => refusal(format!("{} has claimed this ZooKeeper", name.escape_debug())),
             Self::Running => refusal("another broker is running with this ZooKeeper"),
         }
@@ -199,7 +213,7 @@ struct ClaimClient {
     session: Option<ZooKeeper>,
     name: String,
     process_id: String,
-    /// Whether the volume has won the claim before. The name of the broker may have changed since.
+    /// Whether an earlier start with this volume acquired the claim. The name of the broker may have changed since.
     is_granted: bool,
     is_failing: bool,
 }
@@ -209,7 +223,7 @@ impl ClaimClient {
         let (start, mut expiry) = (Instant::now(), None);
         loop {
             match self.check().await {
-                // The znode may be that of a killed predecessor. ZooKeeper rounds its expiry up by at most half a timeout.
+                // The znode may belong to a killed process. ZooKeeper rounds its expiry up by at most half a timeout.
                 Ok(Some(Conflict::Running)) => {
                     let granted = self
                         .session
@@ -275,9 +289,9 @@ impl ClaimClient {
         let session = self.session.insert(session);
         session.sync().await?;
         let znodes = session
-            .data(&["/brokers/ids", "/brokers/topics"].map(str::to_owned))
+            .data(&KAFKA_ZNODES.map(|(path, _)| path.to_owned()))
             .await?;
-        for (znode, conflict) in znodes.into_iter().zip([Conflict::KafkaBroker, Conflict::Topics]) {
+        for (znode, (_, conflict)) in znodes.into_iter().zip(KAFKA_ZNODES) {
             if znode.is_some_and(|znode| znode.has_children) {
                 return Ok(Some(conflict));
             }

@@ -83,7 +83,7 @@ fn listeners_for_advertised(container: &Container) -> Option<String> {
     Some(Vec::from_iter(advertised.split(',').filter_map(listener)).join(","))
 }
 
-/// Replaces the addresses that Apache Kafka 3.0 has removed. They apply only where the listeners are not set.
+/// Translates the host and port settings that Apache Kafka 3.0 removed. They apply only if the listeners are not set.
 fn replace_host_and_port(container: &mut Container) {
     let listener = |host: Option<String>, port: Option<String>| {
         format!(
@@ -109,7 +109,7 @@ fn replace_host_and_port(container: &mut Container) {
     }
 }
 
-/// Parses `KAFKA_CREATE_TOPICS` of wurstmeister's image. As there, an invalid entry does not prevent the start.
+/// Parses `KAFKA_CREATE_TOPICS` of wurstmeister's image. As in that image, an invalid entry does not prevent the start.
 fn take_topics(container: &mut Container) -> Vec<CreateTopic> {
     let separators = container
         .take("create.topics.separator")
@@ -125,11 +125,7 @@ fn take_topics(container: &mut Container) -> Vec<CreateTopic> {
             Some(topic) => topics.push(topic),
             None => {
                 let reason = "topics must have the form NAME:PARTITIONS:REPLICAS[:CLEANUP_POLICY]";
-                container
-                    .ignored
-                    .entry(reason)
-                    .or_default()
-                    .push(format!("{entry} in KAFKA_CREATE_TOPICS"));
+                container.ignore(reason, format!("{entry} in KAFKA_CREATE_TOPICS"));
             }
         }
     }
