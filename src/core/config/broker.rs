@@ -13,6 +13,7 @@ use super::console;
 use super::def::{ConfigDef, Default};
 use super::defs::{self, Scope};
 use super::error::SettingError;
+pub use super::error::StartError;
 use super::java_options::JavaOptions;
 use super::jmx;
 use super::keys;
@@ -139,27 +140,6 @@ struct StartFindings {
     problems: Vec<SettingError>,
     /// Log messages, one sentence each.
     notices: Vec<String>,
-}
-
-/// All errors that prevent the node from starting, one sentence each, with the source of the value.
-#[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
-#[error("{}", problems.join("\n"))]
-pub struct StartError {
-    pub problems: Vec<String>,
-}
-
-impl From<SettingError> for StartError {
-    fn from(error: SettingError) -> Self {
-        Self::new(error)
-    }
-}
-
-impl StartError {
-    pub(super) fn new(problem: impl ToString) -> Self {
-        Self {
-            problems: vec![problem.to_string()],
-        }
-    }
 }
 
 impl BrokerConfig {

@@ -53,3 +53,24 @@ impl SettingError {
         }
     }
 }
+
+/// All errors that prevent the node from starting, one sentence each, with the source of the value.
+#[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
+#[error("{}", problems.join("\n"))]
+pub struct StartError {
+    pub problems: Vec<String>,
+}
+
+impl From<SettingError> for StartError {
+    fn from(error: SettingError) -> Self {
+        Self::new(error)
+    }
+}
+
+impl StartError {
+    pub(super) fn new(problem: impl ToString) -> Self {
+        Self {
+            problems: vec![problem.to_string()],
+        }
+    }
+}
