@@ -46,9 +46,9 @@ def containers(ctx, images):
 
 @pytest.mark.timeout(1800)
 def test_scratch(ctx):
-    """The image without a shell serves the host, is healthy, and keeps its data."""
+    """The image without a shell serves the host, is healthy, and keeps its data. Mounted certificates do not move the data."""
     data, started = volume(ctx), time.monotonic()
-    container = start(ctx, "-v", f"{data}:/data", SCRATCH, ready="is ready")
+    container = start(ctx, "-v", f"{data}:/data", "-v", f"{volume(ctx)}:/bitnami/kafka/config/certs", SCRATCH, ready="is ready")
     inside(ctx, container, "/ottla", "produce", "--create", "first", "kept")
     assert inside(ctx, container, "/ottla", "consume", "first", "--exit").lines == ["kept"], "records"
     report("docker run", time.monotonic() - started)

@@ -14,6 +14,7 @@ pub(crate) mod claim;
 mod zookeeper;
 
 use std::collections::BTreeMap;
+use std::os::unix::fs::MetadataExt as _;
 use std::path::{Path, PathBuf};
 
 use anyhow::{Context as _, Result, anyhow};
@@ -128,7 +129,15 @@ impl Container {
     pub fn of_process() -> Self {
         let variables = std::env::vars_os()
             .filter_map(|(name, value)| Some((name.into_string().ok()?, value.into_string().ok()?)));
-        Self::of(variables, &|path| path.exists())
+        // Mounted certificates also create Bitnami's directory, in the file system of the container. It counts only as a volume.
+        let device = |path: &str| std::fs::metadata(path).ok().map(|metadata| metadata.dev());
+        let has_volume = [BITNAMI, "/bitnami/kafka"]
+            .into_iter()
+            .filter_map(device)
+            .any(|own| Some(own) != device("/"));
+        Self::of(variables, &|path| {
+            path.exists() && (path != Path::new(BITNAMI) || has_volume)
+        })
     }
 
     /// Translates the file of a start script, and reads no variables. Returns `None` unless its broker expects ZooKeeper.
@@ -230,10 +239,10 @@ impl Container {
                 }
             }
         }
-        // In all images, `KAFKA_LISTENERS` takes precedence over `KAFKA_CFG_LISTENERS`.
+        // In all images, `KAFKA_LISTENERS` takes precedence over `KAFKA_CFG_LISTENERS`. The `config` of the Helm chart takes precedence over both.
         self.settings
             .variables
-            .sort_by_key(|(name, ..)| (name != PROPERTIES, !name.starts_with(BITNAMI_PREFIX)));
+            .sort_by_key(|(name, ..)| (name == PROPERTIES, !name.starts_with(BITNAMI_PREFIX)));
         if self.get("process.roles").is_none() {
             zookeeper::translate(self)?;
         }
@@ -392,7 +401,7 @@ mod tests {
     fn one_variable_can_have_several_settings() {
         let several = (PROPERTIES, "num.partitions=2\n\nbroker.rack=a=b\n");
         let config = load(&container(&[several, ("KAFKA_NUM_PARTITIONS", "3")], &[]));
-        assert_eq!(config.raw_value("num.partitions"), Some("3"));
+        assert_eq!(config.raw_value("num.partitions"), Some("2"));
         assert_eq!(config.raw_value("broker.rack"), Some("a=b"));
         assert!(container(&[(PROPERTIES, "no value")], &[]).problem.is_some());
     }

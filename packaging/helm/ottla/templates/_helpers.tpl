@@ -81,9 +81,9 @@ brokers at the same time. */}}
 {{- $create := list "topic" "create" .name "--if-not-exists" }}
 {{- with .partitions }}{{ $create = append $create (printf "--partitions=%d" (int .)) }}{{ end }}
 {{- with .replicationFactor }}{{ $create = append $create (printf "--replication-factor=%d" (int .)) }}{{ end }}
-{{- range $key, $value := .config }}
+{{- range $key, $value := .config }}{{ if not (kindIs "invalid" $value) }}
 {{- $create = append $create (printf "--topic-config=%s=%s" $key (include "ottla.value" (dict "key" $key "value" $value))) }}
-{{- end }}
+{{- end }}{{ end }}
 {{- $commands = append $commands $create }}
 {{- end }}
 {{- toJson $commands }}

@@ -119,7 +119,7 @@ app.kubernetes.io/component: {{ ternary "broker" "controller" .node.broker }}
 ottla/fixed-values: {{ include "ottla.fixed" .root | sha256sum | trunc 8 | quote }}
 {{- end }}
 
-{{/* A checksum of the pod template and the settings of `.node`. An upgrade restarts the pods that have another one. */}}
+{{/* A checksum of the pod template and the settings of `.node`. An upgrade restarts the pods that have a different checksum. */}}
 {{- define "ottla.checksum" -}}
 {{ print (include "ottla.podTemplate" . | fromYaml | toJson) (include "ottla.serverProperties" .) | sha256sum }}
 {{- end }}

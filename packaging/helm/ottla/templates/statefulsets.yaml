@@ -21,12 +21,14 @@ spec:
   {{- if not .Values.storage.ephemeral }}
   volumeClaimTemplates:
     {{- range include "ottla.dataVolumes" $context | fromJsonArray }}
-    - metadata: {name: {{ . }}}
+    - apiVersion: v1
+      kind: PersistentVolumeClaim
+      metadata: {name: {{ . }}}
       spec:
         accessModes: [ReadWriteOnce]
         resources: {requests: {storage: {{ $set.size | quote }}}}
         {{- with coalesce $.Values.storage.className ($.Values.global).storageClass ($.Values.global).defaultStorageClass }}
-        storageClassName: {{ . }}
+        storageClassName: {{ ternary "" . (eq . "-") | quote }}
         {{- end }}
     {{- end }}
   {{- end }}

@@ -43,7 +43,7 @@ impl Endpoint {
                 file = rule_file,
                 "serving metrics with the rules of the JMX exporter"
             );
-            tasks.spawn_blocking(move || scraper.load_rules());
+            ottla_tasks::spawn_blocking(move || scraper.load_rules());
             // The path is arbitrary in version 0 of the exporter, and configurable in version 1.
             Router::new().route("/-/healthy", get("OK\n")).fallback(scrape)
         };
