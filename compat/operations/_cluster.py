@@ -201,7 +201,13 @@ class Cluster:
         """Reassigns a partition, and makes the first replica its leader."""
         self.reassign(topic, replicas, partition)
         self.wait_for(topic, partition, replicas=replicas, isr=sorted(replicas))
-        self.elect(topic, partition)
+
+        def is_elected():
+            # The controller does not prefer a repaired replica before the next heartbeat of its broker.
+            self.elect(topic, partition)
+            return self.state(topic, partition).leader == replicas[0]
+
+        eventually(is_elected, f"broker {replicas[0]} leads {topic}-{partition}", 20)
         for via in (self[replicas[0]], None):
             self.wait_for(topic, partition, via, leader=replicas[0])
 
