@@ -213,11 +213,13 @@ fn preallocated_space_is_released() {
     };
     bench.append(1000, &["x"]);
     let (len, reserved) = on_disk("00000000000000000000.log");
-    assert!(len < 100 && reserved >= 4 << 20, "{len} {reserved}");
+    // The portable system calls do not preallocate.
+    let preallocates = !ottla_base::platform::IS_PORTABLE;
+    assert_eq!((len < 100, reserved >= 4 << 20), (true, preallocates));
     bench.append(2000, &["y"]);
     let (len_after, taken) = on_disk("00000000000000000000.log");
     assert!(len_after == len && taken < 1 << 20, "{len_after} {taken}");
-    assert!(on_disk("00000000000000000001.log").1 >= 4 << 20);
+    assert_eq!(on_disk("00000000000000000001.log").1 >= 4 << 20, preallocates);
     // Disabling preallocation affects the next segment. The active segment releases its preallocated space when the log
     // rolls.
     bench.log.set_config(Arc::new(LogConfig {
