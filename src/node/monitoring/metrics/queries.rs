@@ -20,7 +20,7 @@ use super::rates::Rates;
 
 /// Stands for any topic, partition or other value of a label. It consists of digits, so that `\d+` and `\w+` match it.
 const ANY: &str = "8675309";
-/// Parts of the names of the metrics of a Kafka node. Other metrics may come from other targets.
+/// Substrings that identify the metrics of a Kafka node. Other metrics may come from other targets.
 const NODE_NAMES: [&str; 12] = [
     "kafka_cluster_",
     "kafka_controller_",

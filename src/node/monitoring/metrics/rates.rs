@@ -32,7 +32,7 @@ impl Rates {
     /// Returns the rates per second since the start of the node, and over 1, 5 and 15 minutes.
     pub fn update(&mut self, family: &'static str, labels: &[&str], count: f64) -> [f64; 4] {
         let (key, mean) = ((family, labels.join("\n")), count / self.uptime_s);
-        // A meter that the first scrape lacks has started at zero since the previous one.
+        // In the first scrape, the averages start at the mean. Meters that appear later start at zero.
         let initial = if self.uptime_s > self.interval_s {
             0.0
         } else {

@@ -98,7 +98,7 @@ impl ObjectNamePattern {
 /// Matches a pattern in which `*` stands for any text, and `?` for one byte.
 pub fn matches_wildcards(pattern: &str, text: &str) -> bool {
     let (mut pattern, mut text) = (pattern.as_bytes(), text.as_bytes());
-    // The rest of both after the last `*`.
+    // The remaining pattern and text after the last `*`.
     let mut retry: Option<(&[u8], &[u8])> = None;
     loop {
         (pattern, text) = match (pattern, text, retry) {
