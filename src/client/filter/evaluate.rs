@@ -6,12 +6,14 @@
 use memchr::memmem;
 use ottla_storage::batch::Record;
 
+use crate::DecodeHeader;
 use crate::parser::{Node, Operator, Variable};
 use crate::value::{Value, any};
 
 pub struct Scope<'a> {
     pub partition: i32,
     pub record: &'a Record,
+    pub decode_header: DecodeHeader,
 }
 
 impl<'a> Scope<'a> {
@@ -50,7 +52,7 @@ impl<'a> Scope<'a> {
         match variable {
             Variable::Key => Value::data(self.record.key.as_deref()),
             Variable::Value => Value::data(self.record.value.as_deref()),
-            Variable::Headers => Value::Headers(&self.record.headers),
+            Variable::Headers => Value::Headers(&self.record.headers, self.decode_header),
             Variable::Partition => Value::integer(self.partition),
             Variable::Offset => Value::integer(self.record.offset),
             Variable::Timestamp => Value::integer(self.record.timestamp),

@@ -30,6 +30,9 @@ pub use text::TextSearch;
 /// Maximum size of an expression or a search text.
 pub const FILTER_BYTES_MAX: usize = 4096;
 
+/// Converts the value of a header to text. Returns `None` if the value needs no conversion, or has no text.
+pub type DecodeHeader = fn(&[u8]) -> Option<String>;
+
 /// Patterns of input that is meant as an expression, even if it is not a valid one.
 static EXPRESSION_SIGNS: LazyLock<RegexSet> = LazyLock::new(|| {
     let signs = [
@@ -87,7 +90,17 @@ pub struct Expression {
 impl Expression {
     /// Returns whether the expression is true for a record. A missing field or a type mismatch is not a match.
     pub fn matches(&self, partition: i32, record: &Record) -> bool {
-        evaluate::Scope { partition, record }.condition(&self.root) == Some(true)
+        self.matches_decoded(partition, record, |_| None)
+    }
+
+    fn matches_decoded(&self, partition: i32, record: &Record, decode_header: DecodeHeader) -> bool {
+        evaluate::Scope {
+            partition,
+            record,
+            decode_header,
+        }
+        .condition(&self.root)
+            == Some(true)
     }
 
     pub fn reads_key(&self) -> bool {
@@ -154,10 +167,15 @@ impl Filter {
     }
 
     pub fn matches(&self, partition: i32, record: &Record) -> bool {
+        self.matches_decoded(partition, record, |_| None)
+    }
+
+    /// Like [`Self::matches`], for a caller that shows binary header values as text.
+    pub fn matches_decoded(&self, partition: i32, record: &Record, decode_header: DecodeHeader) -> bool {
         match self {
             Self::All => true,
-            Self::Text(text) => text.matches(record),
-            Self::Expression(expression) => expression.matches(partition, record),
+            Self::Text(text) => text.matches(record) || text.matches_headers(record, decode_header),
+            Self::Expression(expression) => expression.matches_decoded(partition, record, decode_header),
         }
     }
 }

@@ -3,7 +3,7 @@
 use ottla_storage::batch::Record;
 use regex::bytes::{Regex, RegexBuilder};
 
-use crate::{FILTER_BYTES_MAX, FilterError, check_size};
+use crate::{DecodeHeader, FILTER_BYTES_MAX, FilterError, check_size};
 
 /// Limit of the lazy DFA, which grows on demand. The states of the longest text fit, so the search never falls back to a
 /// slower engine.
@@ -33,6 +33,11 @@ impl TextSearch {
     /// Returns the share of the DFA's limit that a pattern of this length can reach.
     pub(crate) fn memory_bytes(&self) -> usize {
         self.0.as_str().len().min(FILTER_BYTES_MAX) * (DFA_BYTES_MAX / FILTER_BYTES_MAX)
+    }
+
+    pub(crate) fn matches_headers(&self, record: &Record, decode: DecodeHeader) -> bool {
+        let mut texts = record.headers.slices().filter_map(|(_, value)| decode(value?));
+        texts.any(|text| self.0.is_match(text.as_bytes()))
     }
 
     pub fn matches(&self, record: &Record) -> bool {

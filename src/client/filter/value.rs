@@ -5,7 +5,7 @@ use std::cmp::Ordering;
 
 use ottla_storage::batch::RecordHeaders;
 
-use crate::{json, number};
+use crate::{DecodeHeader, json, number};
 
 #[derive(Debug)]
 pub enum Value<'a> {
@@ -20,7 +20,9 @@ pub enum Value<'a> {
     Array(&'a str),
     /// Text of a JSON object.
     Object(&'a str),
-    Headers(&'a RecordHeaders),
+    Headers(&'a RecordHeaders, DecodeHeader),
+    /// A binary header value with its text, such as the digits of an integer.
+    Decoded(&'a [u8], String),
     /// A key, a value or a header value. It has no declared type, so each operation reads it as text or as JSON.
     Data(&'a [u8]),
 }
@@ -48,7 +50,12 @@ impl<'a> Value<'a> {
     }
 
     fn parse(data: &'a [u8]) -> Option<Self> {
-        Self::from_json(str::from_utf8(data).ok()?.trim_ascii())
+        Self::from_json(
+            str::from_utf8(data)
+                .ok()?
+                .trim_start_matches('\u{feff}')
+                .trim_ascii(),
+        )
     }
 
     pub fn as_bool(&self) -> Option<bool> {
@@ -63,6 +70,7 @@ impl<'a> Value<'a> {
     pub fn as_text(&self) -> Option<Cow<'_, [u8]>> {
         match self {
             Self::String(text) => Some(text.as_bytes().into()),
+            Self::Decoded(_, text) => Some(text.as_bytes().into()),
             Self::Data(data @ [b'"', .., b'"']) => Some(match Self::parse(data) {
                 Some(Self::String(text)) => text.into_owned().into_bytes().into(),
                 _ => Cow::Borrowed(data),
@@ -80,6 +88,7 @@ impl<'a> Value<'a> {
                 is_integer.then_some(Self::Number(text))
             }
             Self::Data(data) => Self::parse(data)?.into_integer(),
+            Self::Decoded(_, text) => Self::String(text.into()).into_integer(),
             _ => None,
         }
     }
@@ -88,10 +97,11 @@ impl<'a> Value<'a> {
     pub fn get(self, index: &Self) -> Option<Self> {
         match (self, index) {
             (Self::Data(data), _) => Self::parse(data)?.get(index),
-            (Self::Headers(headers), _) => {
+            (Self::Headers(headers, decode), _) => {
                 let wanted = index.as_text()?;
                 let (_, value) = headers.slices().filter(|(name, _)| **name == *wanted).last()?;
-                Some(Self::data(value))
+                let decoded = value.and_then(|data| Some(Self::Decoded(data, decode(data)?)));
+                Some(decoded.unwrap_or_else(|| Self::data(value)))
             }
             (Self::Object(object), _) => {
                 let (wanted, mut found) = (index.as_text()?, None);
@@ -121,9 +131,9 @@ impl<'a> Value<'a> {
     pub fn size(&self) -> Option<usize> {
         match self {
             Self::String(text) => Some(text.chars().count()),
-            Self::Data(data) => Some(data.len()),
+            Self::Data(data) | Self::Decoded(data, _) => Some(data.len()),
             Self::List(list) => Some(list.len()),
-            Self::Headers(headers) => Some(headers.slices().count()),
+            Self::Headers(headers, _) => Some(headers.slices().count()),
             Self::Array(text) | Self::Object(text) => {
                 let mut count = 0;
                 json::for_each(text, &mut |_, _| count += 1)?;
@@ -137,7 +147,7 @@ impl<'a> Value<'a> {
     pub fn contains(self, item: &Self) -> Option<bool> {
         match self {
             Self::Data(data) => Self::parse(data)?.contains(item),
-            Self::Headers(_) | Self::Object(_) => {
+            Self::Headers(..) | Self::Object(_) => {
                 item.as_text()?;
                 Some(self.get(item).is_some())
             }
@@ -162,9 +172,10 @@ impl<'a> Value<'a> {
         match self {
             Self::Number(text) | Self::String(text) => text.len(),
             Self::Data(data) => data.len(),
+            Self::Decoded(_, text) => text.len(),
             Self::Array(text) | Self::Object(text) => text.len(),
             Self::List(list) => list.iter().map(Self::size_bytes).sum(),
-            Self::Null | Self::Bool(_) | Self::Headers(_) => 0,
+            Self::Null | Self::Bool(_) | Self::Headers(..) => 0,
         }
     }
 
@@ -194,6 +205,10 @@ impl<'a> Value<'a> {
             (Self::Number(left), Self::Number(right)) => Some(number::compare(left, right)),
             (Self::Data(data), Self::Bool(_) | Self::Number(_)) => Self::parse(data)?.compare(other),
             (Self::Bool(_) | Self::Number(_), Self::Data(data)) => self.compare(&Self::parse(data)?),
+            (Self::Decoded(_, left), Self::Number(right)) => {
+                number::is_valid(left).then(|| number::compare(left, right))
+            }
+            (Self::Number(_), Self::Decoded(..)) => other.compare(self).map(Ordering::reverse),
             _ => Some(self.as_text()?.cmp(&other.as_text()?)),
         }
     }

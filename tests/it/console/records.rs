@@ -394,6 +394,8 @@ fn records_and_export_can_be_switched_off() {
         let mut page = Browser::open(&node);
         let exported = page.post("records/export", &json!({"search": query, "format": "csv"}));
         assert!(exported.error() == "403 disabled" && exported.body.contains(key));
+        let download = json!({"topic": "t", "partition": 0, "offset": "0"});
+        assert_eq!(page.post("records/download", &download).error(), "403 disabled");
         let statuses = [
             page.get("record?topic=t&partition=0&offset=0").status,
             page.post("records/search", &query).status,

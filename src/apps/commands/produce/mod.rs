@@ -1,6 +1,7 @@
 //! `ottla produce`: writes records to a topic.
 
 mod encoding;
+mod placement;
 mod progress;
 
 use std::fs::File;
@@ -28,6 +29,7 @@ use super::record_format::unescape;
 use super::record_input::{InputFormat, InputRecord, Notation};
 use super::{CommandError, Connection};
 use encoding::{Encoders, EncodingOptions};
+use placement::Placement;
 use progress::Progress;
 
 /// Time that the command waits for the broker after a signal.
@@ -70,7 +72,8 @@ pub struct Produce {
     /// Header of the records. Can be repeated.
     #[arg(short = 'H', long = "header", value_name = "KEY=VALUE", value_parser = header)]
     headers: Vec<(String, String)>,
-    /// Partition for the records. Default: the one that the key selects.
+    /// Partition for the records. Default: the one that the Java client selects for the key. In a compacted topic, the
+    /// existing records determine the partition.
     #[arg(short = 'p', long)]
     partition: Option<i32>,
     /// Write each record to the partition that its JSON line names, instead of the one that the key selects.
@@ -79,7 +82,8 @@ pub struct Produce {
     /// Give the records the current time, instead of the timestamps in their JSON lines.
     #[arg(long, requires = "json")]
     new_timestamps: bool,
-    /// Write a record without a value, which deletes the key from a compacted topic.
+    /// Write a record without a value, which deletes the key from a compacted topic. It goes to each partition that
+    /// has the key.
     #[arg(long, requires = "key", conflicts_with_all = ["values", "file", "json", "key_separator"])]
     tombstone: bool,
     /// Write all records in one transaction: after an error or Ctrl-C, consumers see none of them. Brokers abort it after
@@ -123,6 +127,7 @@ struct Writer {
     producer: Arc<Producer<()>>,
     topic: TopicWriter<()>,
     encoders: Encoders,
+    placement: Option<Placement>,
     progress: Arc<Progress>,
     /// Held while a record is sent. After a signal, `finish_after_signal` holds it until the process exits.
     sending: Mutex<()>,
@@ -153,7 +158,16 @@ impl Produce {
         if !self.create {
             check_topic(&client, &self.topic, ", or add --create").await?;
         }
-        let writer = Arc::new(self.open(client, &config).await?);
+        let mut writer = self.open(client.clone(), &config).await?;
+        let has_keys = self.key.is_some() || self.key_separator.is_some() || self.json;
+        if has_keys && self.partition.is_none() && !self.keep_partitions {
+            let record = self
+                .encode(&writer, InputRecord::default())
+                .map_err(CommandError::Failed)?;
+            let key = record.key.map(|key| key.into_owned().into());
+            writer.placement = Placement::read(client, &self.topic, key, self.tombstone).await?;
+        }
+        let writer = Arc::new(writer);
         let signals = Signals::new()?;
         for signal in [SIGINT, SIGTERM] {
             signal_hook::flag::register(signal, writer.is_interrupted.clone())?;
@@ -207,6 +221,7 @@ impl Produce {
             producer,
             encoders,
             progress,
+            placement: None,
             sending: Mutex::new(()),
             is_transactional: self.transactional,
             is_interrupted: Arc::default(),
@@ -287,6 +302,13 @@ impl Produce {
         if record.key.is_none() {
             record.key = self.key.as_ref().map(|key| key.as_bytes().into());
             record.key_notation = Notation::Text;
+            if let Some(key) = writer
+                .placement
+                .as_ref()
+                .and_then(|placement| placement.binary_key.as_ref())
+            {
+                record.key = Some(key.to_vec().into());
+            }
         }
         writer.encoders.encode(&mut record)?;
         Ok(record)
@@ -303,17 +325,32 @@ impl Produce {
             .chain(own.map(|(key, value)| (&**key, value.as_deref())))
             .collect();
         let _sending = writer.sending.lock().await;
-        let record = Record {
-            partition: self
-                .partition
-                .or(record.partition.filter(|_| self.keep_partitions)),
-            timestamp: record.timestamp.filter(|_| !self.new_timestamps),
-            key: record.key.as_deref(),
-            value: record.value.as_deref(),
-            headers: &headers,
+        let send_to = async |partition| {
+            let record = Record {
+                partition,
+                timestamp: record.timestamp.filter(|_| !self.new_timestamps),
+                key: record.key.as_deref(),
+                value: record.value.as_deref(),
+                headers: &headers,
+            };
+            writer.progress.add_sent();
+            writer.topic.send(record, ()).await;
         };
-        writer.progress.add_sent();
-        writer.topic.send(record, ()).await;
+        match (&writer.placement, &record.key) {
+            (Some(placement), Some(key)) if record.value.is_none() => {
+                for partition in placement.locations.tombstone_partitions(key) {
+                    send_to(Some(partition)).await;
+                }
+            }
+            (Some(placement), Some(key)) => send_to(Some(placement.locations.partition(key))).await,
+            _ => {
+                send_to(
+                    self.partition
+                        .or(record.partition.filter(|_| self.keep_partitions)),
+                )
+                .await
+            }
+        }
     }
 }
 

@@ -7,7 +7,6 @@ use std::vec;
 
 use bytes::Bytes;
 use ottla_base::{ErrorCode, TopicPartition};
-use ottla_client::producer::partitioner::partition_of_key;
 use ottla_client::{
     ApiError, ClientError, ConsumedRecord, FetchedBatch, Isolation, Topic, TransactionOutcome,
 };
@@ -15,6 +14,8 @@ use ottla_peers::{Memory, MemoryExhausted, Reservation};
 use ottla_storage::batch::{AnyBatch, BatchError, Codec, Records};
 use serde::Serialize;
 use tokio::time::timeout;
+
+use super::Partitioner;
 
 /// Size from which a match can keep its decompressed batch.
 const SHARED_BYTES_MIN: usize = 1 << 20;
@@ -62,9 +63,7 @@ impl ScanOptions {
 /// Returns the one or two partitions to which the default partitioners write a key: murmur2 in Kafka's Java client, and
 /// CRC-32 in librdkafka. Records can be elsewhere if partitions were added, or if the producer has another partitioner.
 pub fn partitions_of_key(topic: &Topic, key: &[u8]) -> Vec<TopicPartition> {
-    let count = topic.partitions.len();
-    let by_crc = crc_fast::crc32_iso_hdlc(key) as usize % count.max(1);
-    let indexes = [partition_of_key(key, count), by_crc as i32];
+    let indexes = Partitioner::ALL.map(|partitioner| partitioner.partition(key, topic.partitions.len()));
     let partitions = topic.topic_partitions();
     partitions
         .filter(|partition| indexes.contains(&partition.partition))

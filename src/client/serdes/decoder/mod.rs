@@ -33,6 +33,8 @@ pub enum Encoding {
     Json,
     /// UTF-8.
     Text,
+    /// ISO 8859-1.
+    Latin1,
     MessagePack,
     /// Big-endian and signed, as Kafka's `IntegerSerializer` writes it.
     Int32,
@@ -105,6 +107,7 @@ impl<'a> Payload<'a> {
             None => {
                 matches!(self.data.first(), Some(1..0x80))
                     && by_length(self.data).is_none()
+                    && str::from_utf8(self.data).is_ok()
                     && self.schema_header.is_none()
                     && self.topic != CONSUMER_OFFSETS
             }
@@ -181,7 +184,7 @@ impl<'a> Decoded<'a> {
 /// schemas and 256 MiB.
 ///
 /// Detection tries, in this order: `__consumer_offsets` by the name of the topic, a schema id, a JSON object or array, text,
-/// a MessagePack map or array, an integer or UUID by its length, and bytes.
+/// a MessagePack map or array, an integer or UUID by its length, text with a few control characters or in Latin-1, and bytes.
 #[derive(Default)]
 pub struct Decoder {
     registry: Option<Arc<Registry>>,
@@ -293,12 +296,38 @@ fn without_schema<'a>(payload: &Payload<'a>, options: &DecodeOptions) -> Decoded
     let is_control = |byte: &u8| byte.is_ascii_control() && !byte.is_ascii_whitespace();
     attempt(
         Encoding::Json,
-        matches!(data.trim_ascii_start().first(), Some(b'{' | b'[')),
+        matches!(
+            without_byte_order_mark(data).trim_ascii_start().first(),
+            Some(b'{' | b'[')
+        ),
     )
     .or_else(|| attempt(Encoding::Text, !data.iter().any(is_control)))
     .or_else(|| attempt(Encoding::MessagePack, message_pack::is_collection(data)))
     .or_else(|| decode(by_length(data)?).ok())
+    .or_else(|| decode(as_unusual_text(data)?).ok())
     .unwrap_or_else(|| Decoded::new(Encoding::Bytes, Content::Bytes(data)))
+}
+
+fn without_byte_order_mark(data: &[u8]) -> &[u8] {
+    data.strip_prefix(b"\xef\xbb\xbf").unwrap_or(data)
+}
+
+/// Detects text in which up to a third of the bytes are escape characters, field separators, or characters of Latin-1.
+fn as_unusual_text(data: &[u8]) -> Option<Encoding> {
+    let is_utf8 = str::from_utf8(data).is_ok();
+    let mut unusual = 0;
+    for byte in data {
+        match byte {
+            b' '..=b'~' | b'\t' | b'\n' | b'\r' => {}
+            0x80.. if is_utf8 => {}
+            0x01 | 0x1b..=0x1f | 0xa0.. => unusual += 1,
+            _ => return None,
+        }
+    }
+    // Damaged UTF-8 still has valid sequences, which Latin-1 would garble.
+    let is_text =
+        unusual * 3 <= data.len() && (is_utf8 || data.utf8_chunks().all(|chunk| chunk.valid().is_ascii()));
+    is_text.then_some(if is_utf8 { Encoding::Text } else { Encoding::Latin1 })
 }
 
 /// Returns the encoding of fixed length that fits the data.
@@ -323,12 +352,13 @@ fn content<'a>(
     Ok(match encoding {
         Encoding::Registry => return Err("the data does not begin with the id of a schema".into()),
         Encoding::Json => {
-            let json = text(data)?;
+            let json = text(without_byte_order_mark(data))?;
             serde_json::from_str::<IgnoredAny>(json)
                 .map_err(|error| format!("the data is not JSON: {error}"))?;
             Content::Json(json.into())
         }
         Encoding::Text => Content::Text(text(data)?.into()),
+        Encoding::Latin1 => Content::Text(data.iter().copied().map(char::from).collect()),
         Encoding::MessagePack => json_content(message_pack::to_json(data)?)?,
         Encoding::Int32 => Content::Json(i32::from_be_bytes(exactly(data)?).to_string().into()),
         Encoding::Int64 => Content::Json(i64::from_be_bytes(exactly(data)?).to_string().into()),

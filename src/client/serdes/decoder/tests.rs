@@ -49,7 +49,9 @@ fn encodings_are_detected() {
         );
     };
     assert_detected(br#"{"a": 1.10}"#, Encoding::Json, json(r#"{"a": 1.10}"#));
-    for text in ["", "1234", "{größe\n"] {
+    assert_detected(b"\xef\xbb\xbf[1]", Encoding::Json, json("[1]"));
+    assert_detected(b"M\xfcller", Encoding::Latin1, Content::Text("Müller".into()));
+    for text in ["", "1234", "\x1b[31mfailed", "{größe\n"] {
         assert_detected(text.as_bytes(), Encoding::Text, Content::Text(text.into()));
     }
     let packed = b"\x82\xa1a\xcf\xff\xff\xff\xff\xff\xff\xff\xff\x07\x91\xc4\x01\xff";

@@ -15,6 +15,7 @@ pub(super) fn compare(user: &mut User) {
         id: Default::default(),
     };
     let letter = batch_of(&["a"], |record| {
+        record.key = Some(17_i32.to_be_bytes().to_vec().into());
         let origin = Some(name.clone().into());
         record.headers.insert(text("dead-letter-topic"), origin);
     });
@@ -32,7 +33,12 @@ pub(super) fn compare(user: &mut User) {
     user.compare_get(&format!("record?topic={name}&partition=0&offset=0"), read);
     let query = json!({"topic": name});
     let export = json!({"search": query, "format": "json"});
-    for (route, body) in [("records/search", &query), ("records/export", &export)] {
+    let download = json!({"topic": name, "partition": 0, "offset": "0"});
+    for (route, body) in [
+        ("records/download", &download),
+        ("records/search", &query),
+        ("records/export", &export),
+    ] {
         let by_console = is_served(&user.page.post(route, body));
         user.compare(route, by_console, read);
     }
@@ -40,6 +46,10 @@ pub(super) fn compare(user: &mut User) {
     user.compare("records/tail", tail.status != 403, read);
     let record = json!({"topic": name, "value": {"text": "c"}});
     user.compare_change("produce-record", &record, write);
+    // The lookup of a key reveals records, so it needs Read.
+    let keyed = json!({"topic": name, "key": {"text": "17"}});
+    let preview = user.page.change("produce-record/preview", &keyed).body;
+    assert_eq!(preview.contains("32-bit integer"), read && write, "{preview}");
     let copy = json!({"topic": name, "to": name, "records": [{"partition": 0, "offset": "0"}]});
     user.compare_change("send-again", &copy, read && write);
     user.compare_change("return-dead-letters", &copy, read && write);

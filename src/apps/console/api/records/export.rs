@@ -47,13 +47,7 @@ enum FileFormat {
 }
 
 pub async fn export(call: Call, export: Export) -> Result<Items<Chunk<String>>, Error> {
-    let attempt = |outcome| Attempt {
-        refusals: &call.state.refusals,
-        owner: call.account.owner(),
-        principal: &call.ctx.connection.principal,
-        address: call.ctx.connection.peer_addr.ip(),
-        outcome,
-    };
+    let attempt = |outcome| attempt(&call, outcome);
     let (query, page) = (&export.search, start(&call, &export).await);
     match &page {
         Ok(page) => {
@@ -65,11 +59,27 @@ pub async fn export(call: Call, export: Export) -> Result<Items<Chunk<String>>, 
     Ok(page?.stream(call, export.format))
 }
 
+pub fn attempt<'a>(call: &'a Call, outcome: Outcome<'a>) -> Attempt<'a> {
+    Attempt {
+        refusals: &call.state.refusals,
+        owner: call.account.owner(),
+        principal: &call.ctx.connection.principal,
+        address: call.ctx.connection.peer_addr.ip(),
+        outcome,
+    }
+}
+
 pub fn log_failure(attempt: &Attempt<'_>, export: &Export) {
     attempt.log_export(&export.search.topic, &export.search.filter, "");
 }
 
 async fn start(call: &Call, export: &Export) -> Result<Page, Error> {
+    start_exporting(call).await?;
+    export.search.start(call, RECORDS_MAX).await
+}
+
+/// Like [`start_reading`], and also fails if export is switched off.
+pub async fn start_exporting(call: &Call) -> Result<(), Error> {
     start_reading(call).await?;
     if !call.state.settings.allows_export {
         let key = keys::OTTLA_CONSOLE_EXPORT_ENABLE;
@@ -78,7 +88,7 @@ async fn start(call: &Call, export: &Export) -> Result<Page, Error> {
             format!("Export is switched off by {key}."),
         ));
     }
-    export.search.start(call, RECORDS_MAX).await
+    Ok(())
 }
 
 /// Estimates the size of data in a line. A control character in a text becomes an escape sequence of six bytes.
@@ -113,7 +123,7 @@ impl Format for FileFormat {
                 return Ok(bytes);
             }
             Err(Error::invalid(format!(
-                "The record at offset {offset} of {partition} is too large for an export. Use ottla consume."
+                "The record at offset {offset} of {partition} is too large for an export. Download its value, or use ottla consume."
             )))
         };
         let headers = record.headers.slices();

@@ -9,6 +9,7 @@ use ottla_client_serdes::{Content, DecodeOptions, Decoded, Decoder, Encoding, Pa
 use ottla_peers::Reservation;
 use tokio::task::yield_now;
 
+use super::view::header_text;
 use crate::error::{Code, Error, sentence};
 use crate::router::Call;
 use crate::state::State;
@@ -134,7 +135,9 @@ impl RecordMatcher for Matcher {
             }
         }
         Ok(Verdict {
-            is_match: self.filter.matches(consumed.partition.partition, &record),
+            is_match: self
+                .filter
+                .matches_decoded(consumed.partition.partition, &record, header_text),
             is_undecodable,
         })
     }

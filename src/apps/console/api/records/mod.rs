@@ -2,8 +2,10 @@
 //!
 //! All reading and decoding runs on the [`ScanThreads`](crate::scan_threads::ScanThreads).
 
+mod download;
 mod export;
 mod matcher;
+mod placement;
 mod produce;
 mod search;
 mod send_again;
@@ -57,6 +59,14 @@ pub fn routes() -> Vec<Route> {
             access::<export::Export>(Operation::Read, |export| &export.search.topic),
             export::export,
             export::log_failure,
+        ),
+        Route::audited_stream(
+            Method::POST,
+            "records/download",
+            "Download a key or a value",
+            access::<download::Download>(Operation::Read, |download| &download.topic),
+            download::download,
+            download::log,
         ),
     ];
     let changes = [

@@ -6,10 +6,11 @@ use std::time::Duration;
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD as BASE64;
 use bytes::Bytes;
-use ottla_api::authorizer::Operation;
+use ottla_api::authorizer::{Operation, Resource};
 use ottla_base::ids::is_internal_topic;
 use ottla_client::producer::{Completed, Record};
-use ottla_client::{Producer, ProducerSettings, count};
+use ottla_client::{Producer, ProducerSettings, count, join};
+use ottla_client_operations::records::{BinaryForm, KeyEvidence, KeyLocations, Partitioner};
 use ottla_client_serdes::{Encoder, RegistryError, SchemaSelector, as_json};
 use ottla_config::ClientConfig;
 use ottla_metadata::image::Topic;
@@ -19,6 +20,7 @@ use parking_lot::Mutex;
 use serde::Deserialize;
 use serde_json::{Value, json};
 
+use super::placement::{describe_partitions, is_compacted, locate, tombstone_effects};
 use super::{BATCH_BYTES_MAX, access};
 use crate::api::topics::find;
 use crate::error::{Code, Error, sentence};
@@ -29,8 +31,7 @@ const DELIVERY_TIMEOUT: Duration = Duration::from_secs(15);
 
 /// A record to write. It gets the current time as its timestamp.
 pub struct NewRecord {
-    /// `None` if the key selects the partition.
-    pub partition: Option<i32>,
+    pub partition: i32,
     pub key: Option<Bytes>,
     pub value: Option<Bytes>,
     pub headers: Vec<(Bytes, Option<Bytes>)>,
@@ -46,6 +47,14 @@ pub fn find_target(call: &Call, name: &str) -> Result<Arc<Topic>, Error> {
         )));
     }
     find(&call.ctx.image(), name)
+}
+
+pub fn added(name: &str, value: String) -> Difference {
+    Difference {
+        name: name.to_owned(),
+        old: None,
+        new: Some(value),
+    }
 }
 
 /// Writes the records, and waits until all in-sync replicas have them.
@@ -75,7 +84,7 @@ pub async fn write(call: &Call, topic: &str, records: &[NewRecord]) -> Result<()
         let headers = record.headers.iter();
         let headers: Vec<_> = headers.map(|(key, value)| (&**key, value.as_deref())).collect();
         let record = Record {
-            partition: record.partition,
+            partition: Some(record.partition),
             timestamp: None,
             key: record.key.as_deref(),
             value: record.value.as_deref(),
@@ -100,7 +109,10 @@ pub async fn write(call: &Call, topic: &str, records: &[NewRecord]) -> Result<()
 #[serde(deny_unknown_fields)]
 pub struct Produce {
     topic: String,
+    /// By default, the partition that has the key. A tombstone goes to all partitions that have it.
     partition: Option<i32>,
+    /// Partition of a record with this key, which may be too old for the lookup.
+    key_seen_in: Option<i32>,
     key: Option<Input>,
     value: Option<Input>,
     #[serde(default)]
@@ -136,17 +148,22 @@ struct Input {
 #[serde(rename_all = "snake_case")]
 enum InputEncoding {
     /// `Schema` if the input names a schema or a message, or if the registry has the topic's subject. Otherwise `Text`.
+    /// A key becomes an integer or a UUID if the topic has such keys.
     #[default]
     Auto,
     Text,
     Base64,
+    Int32,
+    Int64,
+    Uuid,
     Schema,
 }
 
 /// A key or value in its final form.
 struct Encoded {
     bytes: Bytes,
-    schema_id: Option<u32>,
+    /// Name of the encoding in the preview.
+    format: String,
     /// Its field in a line for `ottla produce --json`.
     field: String,
     /// Options of `ottla produce` that select its schema.
@@ -154,12 +171,20 @@ struct Encoded {
 }
 
 impl Encoded {
+    fn binary(name: &str, bytes: Bytes, format: impl ToString) -> Self {
+        Self {
+            field: format!("\"{name}_base64\":\"{}\"", BASE64.encode(&bytes)),
+            bytes,
+            format: format.to_string(),
+            options: Vec::new(),
+        }
+    }
+
     fn describe(part: Option<&Self>) -> String {
-        let Some(Self { bytes, schema_id, .. }) = part else {
-            return "null".to_owned();
-        };
-        let schema = schema_id.map(|id| format!(", schema {id}"));
-        count(bytes.len(), "byte") + &schema.unwrap_or_default()
+        part.map_or_else(
+            || "null".to_owned(),
+            |part| format!("{}, {}", count(part.bytes.len(), "byte"), part.format),
+        )
     }
 }
 
@@ -178,16 +203,7 @@ impl Input {
             return self.encode_protobuf(call, configured.clone(), name).await;
         }
         let Some(encoder) = self.encoder(call, format!("{topic}-{name}")).await? else {
-            let (bytes, suffix, text) = match self.encoding {
-                InputEncoding::Base64 => (from_base64(&self.text, name)?, "_base64", self.text.trim()),
-                _ => (self.text.clone().into(), "", self.text.as_str()),
-            };
-            return Ok(Encoded {
-                bytes,
-                schema_id: None,
-                field: format!("\"{name}{suffix}\":{}", Value::from(text)),
-                options: Vec::new(),
-            });
+            return self.encode_plain(name);
         };
         let (id, json) = (encoder.schema_id(), as_json(&self.text).into_owned());
         // Valid JSON has line breaks only between its tokens.
@@ -206,10 +222,32 @@ impl Input {
         );
         Ok(Encoded {
             bytes: encoded.map_err(invalid)?.into(),
-            schema_id: Some(id),
+            format: format!("schema {id}"),
             field,
             options,
         })
+    }
+
+    fn encode_plain(&self, name: &str) -> Result<Encoded, Error> {
+        let form = match self.encoding {
+            InputEncoding::Int32 => BinaryForm::Int32,
+            InputEncoding::Int64 => BinaryForm::Int64,
+            InputEncoding::Uuid => BinaryForm::Uuid,
+            InputEncoding::Base64 => {
+                return Ok(Encoded::binary(name, from_base64(&self.text, name)?, "binary"));
+            }
+            _ => {
+                return Ok(Encoded {
+                    bytes: self.text.clone().into(),
+                    format: "text".to_owned(),
+                    field: format!("\"{name}\":{}", Value::from(self.text.as_str())),
+                    options: Vec::new(),
+                });
+            }
+        };
+        let invalid = || Error::invalid(format!("The {name} cannot be written as a {form}."));
+        let bytes = form.encode(self.text.trim().as_bytes()).ok_or_else(invalid)?;
+        Ok(Encoded::binary(name, bytes, form))
     }
 
     /// `ottla produce` reads no descriptor sets, so its command gets the encoded bytes.
@@ -225,21 +263,16 @@ impl Input {
             let why = format!("the {name} does not match the Protobuf type of the topic: {error}");
             Error::invalid(sentence(&why))
         })?;
-        Ok(Encoded {
-            field: format!("\"{name}_base64\":\"{}\"", BASE64.encode(&bytes)),
-            bytes: bytes.into(),
-            schema_id: None,
-            options: Vec::new(),
-        })
+        Ok(Encoded::binary(name, bytes.into(), "Protobuf"))
     }
 
     async fn encoder(&self, call: &Call, subject: String) -> Result<Option<Encoder>, Error> {
         let may_be_text =
             self.encoding == InputEncoding::Auto && self.schema_id.is_none() && self.message.is_none();
         let registry = match self.encoding {
-            InputEncoding::Text | InputEncoding::Base64 => return Ok(None),
             _ if may_be_text && call.state.settings.schema_registry.is_none() => return Ok(None),
             InputEncoding::Auto | InputEncoding::Schema => call.state.registry.clone()?,
+            _ => return Ok(None),
         };
         let latest = SchemaSelector::Subject {
             subject,
@@ -260,6 +293,17 @@ impl Input {
 }
 
 impl Produce {
+    fn check_partitions(&self, topic: &Topic) -> Result<(), Error> {
+        let mut named = self.partition.into_iter().chain(self.key_seen_in);
+        match named.find(|index| !topic.partitions.contains_key(index)) {
+            Some(index) => Err(Error::invalid(format!(
+                "Topic {} has no partition {index}.",
+                self.topic
+            ))),
+            None => Ok(()),
+        }
+    }
+
     async fn encode(&self, call: &Call, input: Option<&Input>, name: &str) -> Result<Option<Encoded>, Error> {
         match input {
             Some(input) => input.encode(call, &self.topic, name).await.map(Some),
@@ -267,7 +311,59 @@ impl Produce {
         }
     }
 
-    fn command(&self, key: Option<&Encoded>, value: Option<&Encoded>) -> String {
+    /// Looks up the key, and converts a typed key to the binary form that it has in the topic.
+    async fn locate(&self, call: &Call, key: &mut Encoded) -> Result<KeyLocations, Error> {
+        let mut locations = locate(call, &self.topic, vec![key.bytes.clone()]).await?;
+        let is_typed = |input: &Input| input.encoding == InputEncoding::Auto && key.bytes == input.text;
+        if self.key.as_ref().is_some_and(is_typed)
+            && let Some((form, bytes)) = locations.binary_form(&key.bytes)
+        {
+            *key = Encoded::binary("key", bytes, form);
+        }
+        if let Some(partition) = self.key_seen_in {
+            locations.insert(key.bytes.clone(), partition);
+        }
+        Ok(locations)
+    }
+
+    /// Returns the partitions for a record with this key, and the consequences of writing it there.
+    fn place(
+        &self,
+        locations: &KeyLocations,
+        key: &[u8],
+        is_compacted: bool,
+    ) -> Result<(Vec<i32>, Vec<String>), Error> {
+        let (evidence, usual) = (locations.evidence(key), locations.partition(key));
+        let unknown = (self.partition.is_none() && evidence == KeyEvidence::Unknown).then(|| {
+            let defaults = locations.describe_defaults(key);
+            format!(
+                "The partition of the key is unknown, because not all records could be searched. {defaults}"
+            )
+        });
+        if is_compacted && self.value.is_none() {
+            if let Some(why) = unknown {
+                return Err(Error::invalid(format!("{why} Enter the partition.")));
+            }
+            let partitions = self
+                .partition
+                .map_or_else(|| locations.tombstone_partitions(key), |index| vec![index]);
+            let effects = tombstone_effects(locations, key, &partitions);
+            return Ok((partitions, effects));
+        }
+        let partition = self.partition.unwrap_or(usual);
+        let warning = match evidence {
+            KeyEvidence::Found if partition != usual => {
+                Some(format!("The newest value of this key is in partition {usual}."))
+            }
+            KeyEvidence::Found if is_compacted => {
+                Some("The record replaces the current value of its key.".to_owned())
+            }
+            _ => unknown,
+        };
+        Ok((vec![partition], warning.into_iter().collect()))
+    }
+
+    fn command(&self, key: Option<&Encoded>, value: Option<&Encoded>, partition: i32) -> String {
         let (mut fields, mut options) = (Vec::new(), vec!["--json".to_owned()]);
         for part in key.iter().chain(&value) {
             fields.push(part.field.clone());
@@ -283,7 +379,7 @@ impl Produce {
             });
             fields.push(format!("\"headers\":{}", headers.collect::<Value>()));
         }
-        options.extend(self.partition.map(|partition| format!("--partition={partition}")));
+        options.push(format!("--partition={partition}"));
         let line = quote(&format!("{{{}}}", fields.join(",")));
         format!(
             "printf '%s\\n' {line} | {}",
@@ -305,68 +401,76 @@ impl Header {
 impl Change for Produce {
     const NAME: &'static str = "produce-record";
     const SUMMARY: &'static str = "Write a record";
-    type Plan = NewRecord;
+    type Plan = Vec<NewRecord>;
 
     fn access() -> Access<Self> {
         access::<Self>(Operation::Write, |change| &change.topic)
+            .and(Access::filtered_by(Operation::Read, Resource::Topic))
     }
 
     fn resource(&self) -> String {
         format!("topic/{}", self.topic)
     }
 
-    async fn preview(&self, call: &Call) -> Result<(Preview, NewRecord), Error> {
+    async fn preview(&self, call: &Call) -> Result<(Preview, Self::Plan), Error> {
         let topic = find_target(call, &self.topic)?;
-        if let Some(index) = self
-            .partition
-            .filter(|index| !topic.partitions.contains_key(index))
-        {
-            return Err(Error::invalid(format!(
-                "Topic {} has no partition {index}.",
-                self.topic
-            )));
-        }
-        let key = self.encode(call, self.key.as_ref(), "key").await?;
+        self.check_partitions(&topic)?;
+        let mut key = self.encode(call, self.key.as_ref(), "key").await?;
         let value = self.encode(call, self.value.as_ref(), "value").await?;
+        let is_compacted = is_compacted(call, &self.topic);
+        let (partitions, mut consequences) = match &mut key {
+            Some(key) => {
+                let locations = self.locate(call, key).await?;
+                self.place(&locations, &key.bytes, is_compacted)?
+            }
+            None if is_compacted => return Err(Error::invalid("A record of a compacted topic needs a key.")),
+            None => {
+                // A hash instead of a random choice, so that the change has the partition of its preview.
+                let data = value.as_ref().map_or(&[][..], |value| &value.bytes);
+                let any = Partitioner::default().partition(data, topic.partitions.len());
+                (vec![self.partition.unwrap_or(any)], Vec::new())
+            }
+        };
+        if value.is_none() && !is_compacted {
+            consequences.push("The topic is not compacted, so the tombstone deletes no records.".to_owned());
+        }
         // The audit log gets the differences, so they do not have the data.
-        let differences = [("key", &key), ("value", &value)].map(|(name, part)| Difference {
-            name: name.to_owned(),
-            old: None,
-            new: Some(Encoded::describe(part.as_ref())),
-        });
-        let tombstone =
-            "The record is a tombstone. In a compacted topic, it deletes the records with its key.";
-        let partition = self.partition.map(|index| format!("partition {index} of "));
+        let differences = [
+            ("key", Encoded::describe(key.as_ref())),
+            ("value", Encoded::describe(value.as_ref())),
+            ("partition", join(&partitions, ", ")),
+        ];
+        let (mut records, mut commands) = (Vec::new(), Vec::new());
+        for &partition in &partitions {
+            let command = self.command(key.as_ref(), value.as_ref(), partition);
+            // The reservation of the body covers one record. A further one has its data and two copies of its command.
+            let bytes = if records.is_empty() { 0 } else { 4 * command.len() };
+            records.push(NewRecord {
+                partition,
+                key: key.as_ref().map(|key| key.bytes.clone()),
+                value: value.as_ref().map(|value| value.bytes.clone()),
+                headers: self
+                    .headers
+                    .iter()
+                    .map(Header::encode)
+                    .collect::<Result<_, _>>()?,
+                reservation: call.account.reserve(bytes)?,
+            });
+            commands.push(command);
+        }
+        let kind = if value.is_some() { "record" } else { "tombstone" };
+        let place = describe_partitions(&partitions);
         let preview = Preview {
-            summary: format!(
-                "Write a record to {}topic {}",
-                partition.unwrap_or_default(),
-                self.topic
-            ),
-            differences: differences.into(),
-            consequences: value
-                .is_none()
-                .then(|| tombstone.to_owned())
-                .into_iter()
-                .collect(),
-            command: self.command(key.as_ref(), value.as_ref()),
-            confirm: None,
+            summary: format!("Write a {kind} to {place} of topic {}", self.topic),
+            differences: differences.map(|(name, new)| added(name, new)).into(),
+            consequences,
+            command: commands.join("\n"),
+            confirm: (is_compacted && value.is_none()).then(|| self.topic.clone()),
         };
-        let record = NewRecord {
-            partition: self.partition,
-            key: key.map(|key| key.bytes),
-            value: value.map(|value| value.bytes),
-            headers: self
-                .headers
-                .iter()
-                .map(Header::encode)
-                .collect::<Result<_, _>>()?,
-            reservation: Reservation::default(),
-        };
-        Ok((preview, record))
+        Ok((preview, records))
     }
 
-    async fn apply(&self, call: &Call, record: NewRecord) -> Result<(), Error> {
-        write(call, &self.topic, &[record]).await
+    async fn apply(&self, call: &Call, records: Self::Plan) -> Result<(), Error> {
+        write(call, &self.topic, &records).await
     }
 }

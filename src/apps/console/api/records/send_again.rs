@@ -9,19 +9,21 @@ use ottla_api::authorizer::Operation;
 use ottla_base::TopicPartition;
 use ottla_client::{ConsumedRecord, Position, TransactionOutcome, count, join};
 use ottla_client_operations::records::{
-    Bound, FoundRecord, Order, Origin, RecordMatcher, SearchRequest, Verdict,
+    Bound, FoundRecord, KeyEvidence, Order, Origin, RecordMatcher, SearchRequest, Verdict,
 };
 use serde::Deserialize;
 
-use super::produce::{NewRecord, find_target, write};
+use super::placement::{is_compacted, locate};
+use super::produce::{NewRecord, added, find_target, write};
 use super::search::read_page;
 use super::{access, scan_options, start_reading};
-use crate::api::topics::cleanup_policies;
 use crate::error::{Code, Error};
 use crate::json::Long;
 use crate::router::{Access, Call, Change, Difference, Preview, command};
 
 const RECORDS_MAX: usize = 1000;
+/// A tombstone has a copy for each partition that has its key.
+const COPIES_MAX: usize = 4 * RECORDS_MAX;
 const BYTES_MAX: usize = 32 << 20;
 /// Largest distance between two offsets that one search reads.
 const DISTANCE_MAX: u64 = 1000;
@@ -48,6 +50,8 @@ struct Address {
 
 /// A record with the partition of its copy, or `None` if the key selects it.
 type Routed = (Option<i32>, FoundRecord);
+/// A record with the partition of its copy.
+type Placed = (i32, FoundRecord);
 
 /// Matches the records at sorted offsets, within a limit for their total size.
 struct AtOffsets {
@@ -142,12 +146,52 @@ impl Selection {
         call.scan(read_offsets(call.clone(), runs)).await
     }
 
-    fn plan(
+    /// Chooses the missing partitions. Also returns a warning if some of them are guesses.
+    async fn place(&self, call: &Call, records: Vec<Routed>) -> Result<(Vec<Placed>, Option<String>), Error> {
+        let unplaced = records.iter().filter(|(partition, _)| partition.is_none());
+        let keys = unplaced
+            .filter_map(|(_, found)| found.consumed.record.key.clone())
+            .collect();
+        let locations = locate(call, &self.to, keys).await?;
+        let partitions = find_target(call, &self.to)?.partitions.len().max(1) as i32;
+        let is_compacted = is_compacted(call, &self.to);
+        let (mut placed, mut unknown) = (Vec::new(), 0);
+        for (partition, found) in records {
+            let record = &found.consumed.record;
+            let targets = match (partition, &record.key) {
+                (Some(partition), _) => vec![partition],
+                (None, None) => vec![found.consumed.partition.partition % partitions],
+                (None, Some(key)) => {
+                    unknown += usize::from(locations.evidence(key) == KeyEvidence::Unknown);
+                    if is_compacted && record.value.is_none() {
+                        locations.tombstone_partitions(key)
+                    } else {
+                        vec![locations.partition(key)]
+                    }
+                }
+            };
+            placed.extend(targets.into_iter().map(|target| (target, found.clone())));
+            if placed.len() > COPIES_MAX {
+                return Err(Error::invalid(
+                    "The keys are in too many partitions. Select fewer records.",
+                ));
+            }
+        }
+        let warning = format!(
+            "For {}, the partition of the key in {} is unknown. They follow the Java client's partitioner, and can miss the keys of other clients.",
+            count(unknown, "record"),
+            self.to
+        );
+        Ok((placed, (unknown > 0).then_some(warning)))
+    }
+
+    async fn plan(
         &self,
         call: &Call,
         summary: String,
         records: Vec<Routed>,
     ) -> Result<(Preview, Vec<NewRecord>), Error> {
+        let (records, warning) = self.place(call, records).await?;
         let total = count(records.len(), "record");
         let mut consequences = vec![format!(
             "Consumers of {} receive {total} with a new timestamp. The originals remain in {}.",
@@ -168,20 +212,14 @@ impl Selection {
                 "This includes {tombstones}. In a compacted topic, a tombstone deletes its key."
             ));
         }
-        let is_compacted = cleanup_policies(call, &self.to)
-            .iter()
-            .any(|policy| policy == "compact");
-        let confirm = is_compacted.then(|| self.to.clone());
+        consequences.extend(warning);
+        let confirm = is_compacted(call, &self.to).then(|| self.to.clone());
         consequences.extend(confirm.iter().map(|topic| {
             format!("Topic {topic} is compacted. Each copy replaces the current value of its key, even a newer one.")
         }));
         let preview = Preview {
             summary,
-            differences: vec![Difference {
-                name: "records".to_owned(),
-                old: None,
-                new: Some(format!("{} from {}", records.len(), self.topic)),
-            }],
+            differences: self.differences(&records),
             consequences,
             command: self.command(&records),
             confirm,
@@ -200,8 +238,22 @@ impl Selection {
         Ok((preview, copies.collect::<Result<_, Error>>()?))
     }
 
+    fn differences(&self, records: &[Placed]) -> Vec<Difference> {
+        let mut counts = BTreeMap::new();
+        for (partition, _) in records {
+            *counts.entry(partition).or_insert(0) += 1;
+        }
+        let describe = |(partition, records)| {
+            added(
+                &format!("partition {partition}"),
+                format!("{} from {}", count(records, "record"), self.topic),
+            )
+        };
+        counts.into_iter().map(describe).collect()
+    }
+
     /// Returns one pipeline for each pair of partitions.
-    fn command(&self, records: &[Routed]) -> String {
+    fn command(&self, records: &[Placed]) -> String {
         let mut pairs: BTreeMap<_, Vec<&FoundRecord>> = BTreeMap::new();
         for (target, found) in records {
             pairs
@@ -212,7 +264,7 @@ impl Selection {
         let mut lines = Vec::new();
         for ((source, target), records) in pairs {
             let mut options = vec!["--json".to_owned(), "--new-timestamps".to_owned()];
-            options.extend(target.map(|index| format!("--partition={index}")));
+            options.push(format!("--partition={target}"));
             let produce = command("produce", &self.to, &options);
             for records in records.chunks(LISTED_OFFSETS_MAX) {
                 lines.push(format!("{} | {produce}", self.consume_command(source, records)));
@@ -270,6 +322,7 @@ impl Change for SendAgain {
         let route = |found: FoundRecord| ((topic == to).then_some(found.consumed.partition.partition), found);
         self.0
             .plan(call, summary, records.into_iter().map(route).collect())
+            .await
     }
 
     async fn apply(&self, call: &Call, records: Self::Plan) -> Result<(), Error> {
@@ -325,7 +378,7 @@ impl Change for ReturnDeadLetters {
             ));
         }
         let summary = format!("Return {} to topic {to}", count(records.len(), "dead letter"));
-        self.0.plan(call, summary, records)
+        self.0.plan(call, summary, records).await
     }
 
     async fn apply(&self, call: &Call, records: Self::Plan) -> Result<(), Error> {

@@ -1,5 +1,6 @@
 //! Records as the page shows them, and the route for a single record.
 
+use std::borrow::Cow;
 use std::sync::Arc;
 
 use base64::Engine as _;
@@ -18,6 +19,8 @@ use crate::error::{Code, Error, sentence};
 use crate::json::Long;
 use crate::router::Call;
 
+/// Limit for a header value that a search decodes. An expression decodes it again for each use.
+const SEARCHED_HEADER_BYTES_MAX: usize = 4096;
 const HEADERS_MAX: usize = 200;
 const HEADER_NAME_BYTES_MAX: usize = 1000;
 
@@ -126,16 +129,30 @@ impl Part {
     }
 }
 
-/// Decodes the value of a header. Headers have no schemas, so data that resembles a schema id is not a problem.
-pub fn decode_header(data: &[u8]) -> Option<Decoded<'_>> {
-    let payload = Payload {
+fn header_payload(data: &[u8]) -> Payload<'_> {
+    Payload {
         topic: "",
         data,
         is_key: false,
         key: None,
         schema_header: None,
-    };
-    let decoded = Decoder::default().decode_cached(&payload, &DecodeOptions::default())?;
+    }
+}
+
+/// Returns the text that the page shows for a binary header value.
+pub fn header_text(data: &[u8]) -> Option<String> {
+    if data.len() > SEARCHED_HEADER_BYTES_MAX || header_payload(data).is_verbatim(&DecodeOptions::default()) {
+        return None;
+    }
+    match decode_header(data)?.content {
+        Content::Json(Cow::Owned(text)) | Content::Text(Cow::Owned(text)) => Some(text),
+        _ => None,
+    }
+}
+
+/// Decodes the value of a header. Headers have no schemas, so data that resembles a schema id is not a problem.
+pub fn decode_header(data: &[u8]) -> Option<Decoded<'_>> {
+    let decoded = Decoder::default().decode_cached(&header_payload(data), &DecodeOptions::default())?;
     Some(Decoded {
         alternative: None,
         problem: None,

@@ -1,0 +1,89 @@
+//! Download of the bytes of one key or value. It has the switch and the audit line of an export.
+
+use std::sync::Arc;
+
+use base64::Engine as _;
+use base64::engine::general_purpose::STANDARD as BASE64;
+use futures::{StreamExt as _, stream};
+use ottla_base::TopicPartition;
+use ottla_client::Position;
+use ottla_client_operations::records::{Bound, FoundRecord, Order, SearchRequest};
+use serde::Deserialize;
+
+use super::export::{attempt, start_exporting};
+use super::search::read_page;
+use super::{Encodings, Matcher, scan_options};
+use crate::audit::{Attempt, Outcome};
+use crate::error::{Code, Error};
+use crate::json::Long;
+use crate::router::{Call, Items};
+
+const CHUNK_BYTES: usize = 192 << 10;
+
+#[derive(Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
+#[serde(deny_unknown_fields)]
+pub struct Download {
+    pub topic: String,
+    partition: i32,
+    offset: Long,
+    /// Selects the key instead of the value.
+    #[serde(default)]
+    is_key: bool,
+}
+
+/// Sends the bytes in chunks, each in base64. Null has no chunks.
+pub async fn download(call: Call, download: Download) -> Result<Items<String>, Error> {
+    let found = read(&call, &download).await;
+    let outcome = match &found {
+        Ok(_) => Outcome::Succeeded,
+        Err(error) if error.is_denial() => Outcome::Refused(error),
+        Err(error) => Outcome::Failed(error),
+    };
+    log(&attempt(&call, outcome), &download);
+    let (found, is_key) = (found?, download.is_key);
+    Ok(Items::new(|encode| {
+        // The closure owns the whole record, and thereby its reservation.
+        let chunks = (0..).map_while(move |index| Some(encode(&call, &chunk(&found, is_key, index)?)));
+        stream::iter(chunks).boxed()
+    }))
+}
+
+fn chunk(found: &FoundRecord, is_key: bool, index: usize) -> Option<String> {
+    let record = &found.consumed.record;
+    let part = if is_key { &record.key } else { &record.value };
+    Some(BASE64.encode(part.as_ref()?.chunks(CHUNK_BYTES).nth(index)?))
+}
+
+pub fn log(attempt: &Attempt<'_>, download: &Download) {
+    let part = if download.is_key { "key" } else { "value" };
+    let range = format!("{part} of [{}:{}]", download.partition, download.offset.0);
+    attempt.log_export(&download.topic, "", &range);
+}
+
+async fn read(call: &Call, download: &Download) -> Result<FoundRecord, Error> {
+    start_exporting(call).await?;
+    let (partition, offset) = (
+        TopicPartition::new(download.topic.as_str(), download.partition),
+        download.offset.0,
+    );
+    let request = SearchRequest {
+        from: Bound::At(Position::Offset(offset)),
+        until: Bound::At(Position::Offset(offset.saturating_add(1))),
+        order: Order::OldestFirst,
+        options: scan_options(call, true),
+        ..SearchRequest::new(vec![partition.clone()], 1)
+    };
+    let mut all = Matcher::new(call, "", Encodings::new(&call.state, &download.topic, None, None))?;
+    let client = Arc::new(call.client().await?);
+    let mut found = call
+        .scan(async move { read_page(client, request, &mut all).await })
+        .await?;
+    let missing = || {
+        Error::new(
+            Code::NotFound,
+            format!("{partition} has no record at offset {offset}."),
+        )
+    };
+    found.pop().ok_or_else(missing)
+}
