@@ -37,6 +37,8 @@ class Visitor:
         self.context.add_init_script(REPORT_VIOLATIONS)
         self.page = self.context.new_page()
         self.main, self.dialog = self.page.get_by_role("main"), self.page.get_by_role("dialog")
+        # The open record is beside the list, or a dialog on a phone.
+        self.record = self.page.get_by_label("Record", exact=True)
         self.steps = 0
         # Console errors, which include failed requests and CSP reports; exceptions; and calls of `alert`.
         self.errors = []

@@ -39,7 +39,7 @@ def test_find_and_decode(topic, admin):
         admin.search_records(search)
         expect(admin.main).to_contain_text("1 match in the whole range")
         admin.open(f"{route('topics', topic, 'records')}?{urlencode({'partition': partition, 'offset': 0})}")
-        value = admin.dialog.locator("section").filter(has=admin.page.get_by_role("heading", name="Value"))
+        value = admin.record.locator("section").filter(has=admin.page.get_by_role("heading", name="Value"))
         expect(value.locator("small").first).to_contain_text(kind)
         expect(value).to_contain_text(text)
         assert admin.faults() == []

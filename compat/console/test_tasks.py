@@ -29,7 +29,7 @@ def test_find_the_oldest_order(admin, visit, topic, search):
     colleague = visit(admin.width)
     colleague.page.goto(link)
     colleague.submit_login("billing")
-    expect(colleague.dialog).to_contain_text(str(FIRST_ORDER))
+    expect(colleague.record).to_contain_text(str(FIRST_ORDER))
     assert colleague.faults() == []
 
 
@@ -50,8 +50,8 @@ def test_open_the_record_of_a_stuck_group(admin):
     admin.click(problem)
     expect(admin.main).to_contain_text("assigned to invoicing")
     admin.click(admin.link("Open the record"))
-    expect(admin.dialog).to_contain_text(f"offset {POISON_OFFSET}")
-    expect(admin.dialog).to_contain_text("not a number")
+    expect(admin.record).to_contain_text(f"offset {POISON_OFFSET}")
+    expect(admin.record).to_contain_text("not a number")
     assert admin.steps <= 2
 
 

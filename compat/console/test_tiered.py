@@ -27,7 +27,7 @@ def test_remote_records(ctx, browser):
     visitor = Visitor(browser, f"http://localhost:{port}/", DESKTOP)
     with closing(visitor.context):
         visitor.open(route("topics", "orders"))
-        remote = visitor.main.locator(".stat").filter(has_text="Remote size")
+        remote = visitor.main.locator(".topic-figures > div").filter(has_text="Remote size")
         expect(remote).to_contain_text("74 B")
         visitor.search_records("needle")
         expect(visitor.row("needle")).to_be_visible()

@@ -25,6 +25,17 @@ export const unquote = (/** @type {string} */ text) =>
       hex ? String.fromCharCode(parseInt(hex, 16)) : (ESCAPED[char] ?? char),
     );
 
+/** Replaces escape sequences such as `\u00fc` by their characters. Invisible characters stay escaped. */
+export const withCharacters = (/** @type {string} */ json) =>
+  json.replace(/\\\\|\\ud[89ab][\da-f]{2}\\ud[c-f][\da-f]{2}|\\u[\da-f]{4}/gi, (escape) => {
+    const character = unquote(`"${escape}"`);
+    return /["\\\p{C}\p{Z}]/u.test(character) ? escape : character;
+  });
+
+/** Replaces control characters, except white space, by their symbols such as ␛. */
+export const withSymbols = (/** @type {string} */ text) =>
+  text.replace(/[\0-\x08\x0b\x0c\x0e-\x1f]/g, (control) => String.fromCharCode(0x2400 + control.charCodeAt(0)));
+
 /**
  * Returns null if `source` is not JSON, or is nested more than 128 levels deep.
  * @param {string} source

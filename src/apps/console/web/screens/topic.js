@@ -1,18 +1,20 @@
 /** One topic: its key figures and actions, above the tabs of `topicTabs`. */
 
-import { integer, plural } from "../lib/format.js";
+import { integer } from "../lib/format.js";
 import { useApi } from "../lib/hooks.js";
-import { html, useEffect, useState } from "../lib/preact.js";
+import { html, stylesheet, useEffect, useRef, useState } from "../lib/preact.js";
 import { href, setQuery, useRoute } from "../lib/route.js";
 import { useSession } from "../lib/session.js";
 import { topicTabs } from "../registry.js";
-import { Action } from "../ui/dialog.js";
+import { Button } from "../ui/button.js";
 import { Loaded, Notice } from "../ui/feedback.js";
-import { PageHeader, Stat, Stats, Tabs } from "../ui/page.js";
+import { PageHeader, Tabs } from "../ui/page.js";
 import { Badge, Bytes, Count } from "../ui/value.js";
 import { SetReplicationFactor } from "./balance/changes.js";
 import { AddPartitions, DeleteTopic, EditSetting, TrimTopic } from "./topic/changes.js";
 import { hasRetention, Health, Retention, retentionText, sizeLimit } from "./topic/summary.js";
+
+await stylesheet(import.meta.resolve("./topic/topic.css"));
 
 /**
  * @typedef {object} TabProps
@@ -30,19 +32,19 @@ function tabProps(/** @type {Api.TopicDetails} */ { topic, partitions, operation
   return { topic, partitions, denied };
 }
 
+/** @param {{label: string, hint?: string | null, children: Children}} props */
+const Figure = ({ label, hint, children }) => html`<div title=${hint}><dt>${label}</dt><dd>${children}</dd></div>`;
+
 /**
  * The retention is a field. Enter opens the dialog with the preview of the entered value.
  * @param {Omit<TabProps, "partitions">} props
  */
-function RetentionStat({ topic, denied }) {
+function RetentionFigure({ topic, denied }) {
   const [entered, setEntered] = useState(/** @type {string | undefined} */ (undefined));
   const isOpen = useRoute().query.dialog === "retention";
   useEffect(() => void (isOpen || setEntered(undefined)), [isOpen]);
   const reason = useSession().read_only_reason ?? denied("alter_configs");
-  const edit =
-    hasRetention(topic) &&
-    html`<${Action} id="retention" kind="quiet" icon="edit" label="Edit the retention" denied=${reason}>
-      <${EditSetting} topic=${topic.name} name="retention.ms" entered=${entered} /><//>`;
+  const isEditable = hasRetention(topic) && !reason;
   const submit = (/** @type {FormEvent} */ event) => {
     event.preventDefault();
     setQuery({ dialog: "retention" });
@@ -54,39 +56,69 @@ function RetentionStat({ topic, denied }) {
       onKeyDown=${(event) => event.key === "Escape" && setEntered(undefined)} />
   </form>`;
   const limit = sizeLimit(topic);
-  const saved = limit ? `At most ${limit}` : topic.cleanup_policy && `Policy: ${topic.cleanup_policy}`;
-  return html`<${Stat} label="Retention" detail=${entered === undefined ? saved : "Not saved. Press Enter."} action=${edit}>
-    ${edit && !reason && topic.retention_ms !== null ? field() : html`<${Retention} topic=${topic} />`}<//>`;
+  return html`<${Figure} label="Retention" hint=${topic.cleanup_policy && `cleanup.policy=${topic.cleanup_policy}`}>
+    ${isEditable && topic.retention_ms !== null ? field() : html`<${Retention} topic=${topic} />`}
+    ${entered !== undefined ? html`<small>Not saved. Press Enter.</small>` : limit && html`<small>or ${limit}</small>`}
+    ${isEditable && isOpen && html`<${EditSetting} topic=${topic.name} name="retention.ms" entered=${entered} />`}<//>`;
 }
-
-/** @param {Api.Remote} props */
-const RemoteStat = ({ size_bytes, copy_lag_bytes }) => html`
-  <${Stat} label="Remote size" detail=${html`Copy lag: <${Bytes} value=${copy_lag_bytes} />`}>
-    <${Bytes} value=${size_bytes} /><//>`;
 
 /** @param {TabProps & {remote?: Api.Remote | null}} props */
-function Figures({ topic, partitions, denied, remote }) {
-  const leaders = new Set(partitions.map(({ leader }) => leader).filter((leader) => leader !== null));
-  const replication = `${plural(topic.replication_factor, "replica")} each, ${plural(leaders.size, "leader")}`;
-  const replicate = html`<${Action} id="replication-factor" kind="quiet" icon="edit"
-    label="Change the replication factor"><${SetReplicationFactor} topic=${topic} /><//>`;
-  return html`<${Stats}>
-    <${Stat} label="Records" detail="Upper bound, from offsets"><${Count} value=${topic.records} /><//>
-    <${Stat} label=${remote ? "Local size" : "Size"} detail="Without replication"><${Bytes} value=${topic.size_bytes} /><//>
-    ${remote && html`<${RemoteStat} ...${remote} />`}
-    <${Stat} label="Partitions" detail=${replication} action=${replicate}>
-      ${integer(topic.partitions)}
-    <//>
-    <${RetentionStat} key=${topic.name} topic=${topic} denied=${denied} />
-  <//>`;
-}
+const Figures = ({ topic, denied, remote }) => html`<dl class="topic-figures">
+  <${Figure} label="Records" hint="Compacted records and transaction markers also have offsets">
+    ${Number(topic.records) > 0 && html`<small>up to</small>`}<${Count} value=${topic.records} /><//>
+  <${Figure} label=${remote ? "Local size" : "Size"} hint="Without replication"><${Bytes} value=${topic.size_bytes} /><//>
+  ${
+    remote &&
+    html`<${Figure} label="Remote size"><${Bytes} value=${remote.size_bytes} />
+    <small>Copy lag: <${Bytes} value=${remote.copy_lag_bytes} /></small><//>`
+  }
+  <${Figure} label="Partitions">${integer(topic.partitions)}<//>
+  <${Figure} label="Replication factor">${integer(topic.replication_factor)}<//>
+  <${RetentionFigure} key=${topic.name} topic=${topic} denied=${denied} />
+</dl>`;
 
-/** @param {TabProps} props */
-const Actions = ({ topic, denied }) => html`
-  <${Action} id="add-partitions" icon="plus" text="Add partitions" denied=${denied("alter")}><${AddPartitions}
-    topic=${topic} /><//>
-  <${Action} id="trim" icon="trim" text="Trim" denied=${denied("delete")}><${TrimTopic} topic=${topic} /><//>
-  <${Action} id="delete" icon="trash" text="Delete" denied=${denied("delete")}><${DeleteTopic} topic=${topic} /><//>`;
+/** @type {{id: string, icon: IconName, text: string, needs?: string, Form: (props: {topic: Api.TopicSummary}) => Children}[]} */
+const ACTIONS = [
+  { id: "add-partitions", icon: "plus", text: "Add partitions", needs: "alter", Form: AddPartitions },
+  { id: "replication-factor", icon: "cluster", text: "Change the replication factor", Form: SetReplicationFactor },
+  { id: "trim", icon: "trim", text: "Trim", needs: "delete", Form: TrimTopic },
+  { id: "delete", icon: "trash", text: "Delete", needs: "delete", Form: DeleteTopic },
+];
+
+/**
+ * The menu of changes. Their dialogs are outside of it, because it closes first.
+ * @param {TabProps} props
+ */
+function Actions({ topic, denied }) {
+  const [isOpen, setOpen] = useState(false);
+  const menu = useRef(/** @type {HTMLElement | null} */ (null));
+  const [{ dialog }, { read_only_reason }] = [useRoute().query, useSession()];
+  const reason = (/** @type {string | undefined} */ needs) => read_only_reason ?? (needs && denied(needs));
+  const Form = ACTIONS.find(({ id, needs }) => id === dialog && !reason(needs))?.Form;
+  useEffect(() => {
+    const abort = new AbortController();
+    const leave = (/** @type {Event} */ { target }) =>
+      menu.current?.contains(/** @type {Node} */ (target)) || setOpen(false);
+    for (const type of ["pointerdown", "keyup"]) document.addEventListener(type, leave, { signal: abort.signal });
+    return () => abort.abort();
+  }, []);
+  const close = (/** @type {string | null} */ dialog) => {
+    setOpen(false);
+    menu.current?.querySelector("button")?.focus();
+    setQuery({ dialog });
+  };
+  return html`<div class="topic-menu" ref=${menu} onKeyDown=${(event) => event.key === "Escape" && close(null)}>
+      <${Button} icon="down" aria-expanded=${isOpen} onClick=${() => setOpen(!isOpen)}>Actions<//>
+      ${
+        isOpen &&
+        html`<div>${ACTIONS.map(
+          ({ id, icon, text, needs }) => html`<${Button} kind="quiet" icon=${icon} aria-haspopup="dialog"
+        denied=${reason(needs)} onClick=${() => close(id)}>${text}<//>`,
+        )}</div>`
+      }
+    </div>
+    ${Form && html`<${Form} topic=${topic} />`}`;
+}
 
 /** @param {{topic: string, tab?: string}} props */
 export default function Topic({ topic: name, tab }) {
@@ -97,13 +129,12 @@ export default function Topic({ topic: name, tab }) {
     props && html`<${Health} topic=${props.topic} />${props.topic.is_internal && html`<${Badge}>internal<//>`}`;
   return html`
     <${PageHeader} title=${name} crumbs=${[{ label: "Topics", href: href(["topics"]) }]} status=${status}>
-      ${props && html`<${Actions} ...${props} />`}
+      ${props && html`<${Figures} ...${props} remote=${remote} /><${Actions} ...${props} />`}
     <//>
     <${Loaded} resource=${resource}>${() =>
       props &&
       html`
       ${remote?.error && html`<${Notice} tone="bad" title="Tiered storage fails.">${remote.error}<//>`}
-      <${Figures} ...${props} remote=${remote} />
       <${Tabs} label="Topic" tabs=${topicTabs} base=${["topics", name]} current=${tab} props=${props} />`}
     <//>`;
 }

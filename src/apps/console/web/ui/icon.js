@@ -29,6 +29,7 @@ const PATHS = {
   menu: "M2.25 4h11.5M2.25 8h11.5M2.25 12h11.5",
   left: "M10 4L6 8l4 4",
   right: "M6 4l4 4-4 4",
+  up: "M4 10l4-4 4 4",
   down: "M4 6l4 4 4-4",
   ascending: "M8 13V3M4.5 6.5L8 3l3.5 3.5",
   descending: "M8 3v10M4.5 9.5L8 13l3.5-3.5",

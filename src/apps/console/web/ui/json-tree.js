@@ -1,7 +1,7 @@
-/** A JSON document as a tree whose fields can be clicked. Values are shown exactly as they are written. */
+/** A JSON document as a tree whose fields can be clicked. Numbers are shown exactly as they are written. */
 
 import { integer, plural } from "../lib/format.js";
-import { parseJson } from "../lib/json.js";
+import { parseJson, withCharacters, withSymbols } from "../lib/json.js";
 import { html, useMemo, useState } from "../lib/preact.js";
 import { Button, CopyButton } from "./button.js";
 import { Icon } from "./icon.js";
@@ -28,7 +28,8 @@ const OPEN_DEPTH_MAX = 4;
 /** @param {{text: string, kind: string}} props */
 function Text({ text, kind }) {
   const [length, setLength] = useState(TEXT_STEP);
-  return html`<span class="json-${kind}">${text.slice(0, length)}</span>
+  const readable = kind === "string" ? withCharacters : withSymbols;
+  return html`<span class="json-${kind}">${readable(text.slice(0, length))}</span>
     ${
       text.length > length &&
       html`<button type="button" class="json-more" onClick=${() => setLength(length * 10)}>

@@ -34,7 +34,7 @@ export function Time({ ms, hasMillis }) {
   const parts = timeParts(ms);
   if (!parts) return html`<span class="soft">${String(ms) === "-1" ? "no timestamp" : `${ms} ms`}</span>`;
   return html`<time datetime=${parts.iso} title=${parts.iso}>
-    ${parts.date} ${parts.clock}${hasMillis && `.${parts.millis}`} <small>${parts.zone}</small>
+    <span class="date">${parts.date} </span>${parts.clock}${hasMillis && `.${parts.millis}`} <small>${parts.zone}</small>
   </time>`;
 }
 

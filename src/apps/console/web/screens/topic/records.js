@@ -10,6 +10,7 @@ import { Produce } from "./records/produce.js";
 import { Options, SearchBox } from "./records/controls.js";
 import { Detail } from "./records/detail.js";
 import { Export } from "./records/export.js";
+import { useNavigation, useSelection } from "./records/navigation.js";
 import { changeSearch, readSearch } from "./records/query.js";
 import { Results } from "./records/results.js";
 import { Tail } from "./records/tail.js";
@@ -22,20 +23,23 @@ export default function Records({ topic, partitions, denied }) {
   const { features } = useSession();
   const [attempt, setAttempt] = useState(0);
   const search = readSearch(topic.name, url);
+  const selection = useSelection(JSON.stringify([search, url.live, attempt]));
+  const navigation = useNavigation(selection);
   const restart = (changes = {}) => {
     changeSearch(changes);
     setAttempt((n) => n + 1);
   };
-  const refresh = () => url.live || restart();
+  const refresh = () => (url.live ? selection.clear() : restart());
   const produce = html`<${Action} id="produce" kind="primary" icon="send" text="Produce" denied=${denied("write")}>
     <${Produce} topic=${topic} onApplied=${refresh} /><//>`;
   if (denied("read")) {
     return html`<${Empty} icon="lock" title="Permission denied"><p>${denied("read")}</p>${produce}<//>`;
   }
   const key = JSON.stringify([search, url.cursor, url.back, attempt]);
+  const list = { search, selection, onList: navigation.onList, onRefresh: refresh };
   return html`
     <div class="stack records">
-      <div class="row">
+      <div class="row record-toolbar">
         <${SearchBox} value=${url.q ?? ""} onSearch=${(q) => restart({ q: q || null, all: null })} />
         <${Button} icon="play" aria-pressed=${Boolean(url.live)} onClick=${() => changeSearch({ live: !url.live })}>
           Live<//>
@@ -43,11 +47,11 @@ export default function Records({ topic, partitions, denied }) {
         ${produce}
       </div>
       <${Options} url=${url} partitions=${partitions} />
-      ${
-        url.live
-          ? html`<${Tail} key=${key} search=${search} />`
-          : html`<${Results} key=${key} search=${search} onRefresh=${refresh} />`
-      }
-    </div>
-    ${url.partition && url.offset && html`<${Detail} topic=${topic} denied=${denied} onApplied=${refresh} />`}`;
+      <div class="record-split">
+        <div class="stack">
+          ${url.live ? html`<${Tail} key=${key} ...${list} />` : html`<${Results} key=${key} ...${list} />`}
+        </div>
+        ${navigation.isOpen && html`<${Detail} topic=${topic} denied=${denied} navigation=${navigation} onApplied=${refresh} />`}
+      </div>
+    </div>`;
 }

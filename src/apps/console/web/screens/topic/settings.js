@@ -13,6 +13,27 @@ import { EditSetting } from "./changes.js";
 /** @type {Lookup<string, string>} */
 const SOURCES = { topic: "This topic", broker: "Broker", cluster: "Cluster", file: "Config file", default: "Default" };
 
+/** Settings that are often changed, in the order of the list. */
+const COMMON = [
+  "cleanup.policy",
+  "retention.ms",
+  "retention.bytes",
+  "min.insync.replicas",
+  "max.message.bytes",
+  "compression.type",
+  "segment.bytes",
+  "segment.ms",
+  "message.timestamp.type",
+  "remote.storage.enable",
+];
+
+/** Orders the settings of the topic first, then the common ones, then those that the cluster has changed. */
+function rank(/** @type {Api.TopicSetting} */ setting) {
+  if (isOverride(setting)) return -1;
+  if (COMMON.includes(setting.name)) return COMMON.indexOf(setting.name);
+  return COMMON.length + Number(setting.source === "default");
+}
+
 const isOverride = (/** @type {Api.TopicSetting} */ setting) => setting.source === "topic";
 
 /** @param {Api.TopicSetting} setting */
@@ -53,10 +74,7 @@ export default function Settings({ topic, denied }) {
     { label: "Actions", isAction: true, cell: edit },
   ];
   const page = (/** @type {Api.TopicSetting[]} */ settings) => {
-    const rows = [
-      ...settings.filter(isOverride),
-      ...settings.filter((setting) => !onlyOverrides && !isOverride(setting)),
-    ];
+    const rows = settings.filter((setting) => !onlyOverrides || isOverride(setting)).sort((a, b) => rank(a) - rank(b));
     return localPage(list, rows, columns, ({ name, doc }) => `${name} ${doc ?? ""}`);
   };
   return html`

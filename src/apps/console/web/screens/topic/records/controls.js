@@ -45,7 +45,7 @@ export function SearchBox({ value, onSearch }) {
     <div class="filter">
       <${Icon} name="search" />
       <input type="search" aria-label="Search records" placeholder="Text, or an expression: value.id == 17"
-        autocomplete="off" autocapitalize="off" spellcheck=${false} value=${draft} onInput=${input} />
+        enterkeyhint="search" autocomplete="off" autocapitalize="off" spellcheck=${false} value=${draft} onInput=${input} />
     </div>
     <${Button} type="submit">Search<//>
   </form>`;

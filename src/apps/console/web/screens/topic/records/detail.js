@@ -1,9 +1,11 @@
-/** The panel with one record. The URL selects it with `partition` and `offset`. */
+/** One record, beside the list or over it. The URL selects it with `partition` and `offset`. */
 
 import { bytes, integer } from "../../../lib/format.js";
-import { useApi } from "../../../lib/hooks.js";
+import { useApi, useDebounced } from "../../../lib/hooks.js";
 import { html } from "../../../lib/preact.js";
 import { href, setQuery, useRoute } from "../../../lib/route.js";
+import { useSession } from "../../../lib/session.js";
+import { createStore } from "../../../lib/store.js";
 import { Button, CopyButton } from "../../../ui/button.js";
 import { Action, Dialog } from "../../../ui/dialog.js";
 import { Loaded, Notice } from "../../../ui/feedback.js";
@@ -11,19 +13,31 @@ import { JsonTree } from "../../../ui/json-tree.js";
 import { Facts } from "../../../ui/page.js";
 import { Time } from "../../../ui/value.js";
 import { Choice, encodingOptions } from "./controls.js";
-import { Produce } from "./produce.js";
+import { Download } from "./export.js";
+import { CLOSED } from "./navigation.js";
+import { DeleteKey, Produce } from "./produce.js";
 import { changeSearch, columnsText, ENCODINGS, pathText, readColumns, shareLink } from "./query.js";
 import { ReturnDeadLetters, SendAgain } from "./send.js";
 import { hex, Outcome, partText } from "./table.js";
 
 /** @typedef {import("../../../ui/json-tree.js").JsonField} JsonField */
+/** @typedef {Pick<import("../../topic.js").TabProps, "topic" | "denied"> & {onApplied: () => void}} Props */
+/** @typedef {{topic: string, record: Api.RecordView, url: Fields}} BodyProps */
 
-const CLOSED = { partition: null, offset: null, dialog: null };
+/** A key that is held down passes records without loading them. */
+const LOAD_DELAY_MS = 100;
 /** @type {Record<string, string>} */
 const KINDS = { AVRO: "Avro", PROTOBUF: "Protobuf", JSON: "JSON Schema" };
 /** Length of the base64 text of 3 KiB. */
 const DUMP_LENGTH_MAX = 4096;
 const LITERAL_LENGTH_MAX = 1000;
+
+const wide = matchMedia("(min-width: 1260px)");
+const isWide = createStore(wide.matches);
+wide.addEventListener("change", () => isWide.set(wide.matches));
+
+/** Returns the URL parameters that close the record if it covers the list. */
+const revealList = () => (isWide.get() ? {} : CLOSED);
 
 /** Returns a literal that equals a key or header in an expression, or null if there is none. */
 function literal(/** @type {Api.Part | null} */ part) {
@@ -33,12 +47,13 @@ function literal(/** @type {Api.Part | null} */ part) {
 }
 
 const filterBy = (/** @type {string} */ condition, changes = {}) =>
-  changeSearch({ ...CLOSED, q: condition, ...changes });
+  changeSearch({ ...revealList(), q: condition, ...changes });
 /**
  * @param {Fields} url
  * @param {import("./query.js").Path} path
  */
-const addColumn = (url, path) => setQuery({ ...CLOSED, columns: columnsText([...readColumns(url.columns), path]) });
+const addColumn = (url, path) =>
+  setQuery({ ...revealList(), columns: columnsText([...readColumns(url.columns), path]) });
 
 /**
  * @param {string} root
@@ -74,8 +89,10 @@ function Content({ part, name, url }) {
     ${/\w{4}/.test(ascii) && html`<div class="json" role="group" aria-label="${name} as ASCII">${ascii}${rest}</div>`}`;
 }
 
-/** @param {{name: "key" | "value", title: string, part: Api.Part | null, url: Record<string, string>}} props */
-function PartSection({ name, title, part, url }) {
+/** @param {BodyProps & {name: "key" | "value", title: string}} props */
+function PartSection({ name, title, topic, record, url }) {
+  const part = record[name];
+  const canDownload = useSession().features.export;
   if (!part) {
     return html`<section class="row"><h3>${title}</h3>
       <span class="unknown">${name === "key" ? "null" : "null (tombstone)"}</span></section>`;
@@ -94,7 +111,8 @@ function PartSection({ name, title, part, url }) {
         html`<${Button} kind="quiet" icon="filter" label="Find the records with this key"
           onClick=${() => filterBy(`key == ${key}`, { all: encoding !== "text" })} />`
       }
-      <${CopyButton} text=${part.text} label="Copy the ${name}${part.form === "base64" ? " as base64" : ""}" />
+      ${!part.is_truncated && html`<${CopyButton} text=${part.text} label="Copy the ${name}${part.form === "base64" ? " as base64" : ""}" />`}
+      ${canDownload && html`<${Download} topic=${topic} record=${record} name=${name} />`}
     </div>
     ${problem && html`<${Notice} tone="warn" title="Shown as bytes.">${problem}<//>`}
     ${
@@ -102,7 +120,7 @@ function PartSection({ name, title, part, url }) {
       html`<${Notice} action=${html`<${Button} kind="quiet" onClick=${() => choose(alternative)}>Use it<//>`}>
         The data also fits another encoding: ${ENCODINGS[alternative]}.<//>`
     }
-    ${part.is_truncated && html`<${Notice}>Only the beginning is shown. An export has all of it.<//>`}
+    ${part.is_truncated && html`<${Notice}>Only the beginning is shown. ${canDownload && "The download has all bytes."}<//>`}
     <${Content} part=${part} name=${name} url=${url} />
   </section>`;
 }
@@ -111,7 +129,7 @@ function PartSection({ name, title, part, url }) {
 function Headers({ record: { headers, header_count }, url }) {
   const row = (/** @type {Api.Header} */ { name, value }) => {
     const path = ["headers", name];
-    const text = value?.encoding === "text" && literal(value);
+    const text = literal(value);
     return html`<dt><code>${name}</code></dt>
       <dd>
         ${value ? html`<code>${partText(value)}</code>` : html`<span class="unknown">null</span>`}
@@ -136,9 +154,12 @@ function DeadLetter({ origin: { topic, partition, offset, reason } }) {
     of <a href=${link}>${topic}${isKnown && `, partition ${partition}, offset ${integer(offset)}`}</a>. ${reason}<//>`;
 }
 
-/** @param {{record: Api.RecordView, url: Record<string, string>}} props */
-function Body({ record, url }) {
+/** @param {BodyProps} props */
+function Body({ topic, record, url }) {
   const { producer_id, producer_epoch, compression, transaction } = record.batch;
+  const following = { partitions: record.partition, from: record.offset, order: "oldest" };
+  const listFromHere = () =>
+    changeSearch({ ...revealList(), ...following, q: null, since: null, until: null, live: null });
   const outcome = transaction === "committed" ? "Committed" : html`<${Outcome} record=${record} />`;
   return html`
     ${
@@ -147,64 +168,88 @@ function Body({ record, url }) {
         It was deleted, or the offset belongs to a transaction marker. This is the next record.<//>`
     }
     ${record.dead_letter && html`<${DeadLetter} origin=${record.dead_letter} />`}
-    <${Facts} items=${[
-      ["Time", html`<${Time} ms=${record.timestamp_ms} hasMillis />`],
+    <div class="row spread record-time">
+      <${Time} ms=${record.timestamp_ms} hasMillis /><${Outcome} record=${record} />
+      <${Button} kind="quiet" icon="topic" onClick=${listFromHere}>List from here<//>
+    </div>
+    <${PartSection} name="key" title="Key" topic=${topic} record=${record} url=${url} />
+    <${PartSection} name="value" title="Value" topic=${topic} record=${record} url=${url} />
+    <${Headers} record=${record} url=${url} />
+    <section class="stack"><h3>Batch</h3><${Facts} items=${[
       ["Producer", producer_id === null ? "Not idempotent" : `Id ${producer_id}, epoch ${producer_epoch}`],
       ["Compression", compression === "uncompressed" ? "None" : compression],
       ["Transaction", transaction ? outcome : "None"],
-    ]} />
-    <${PartSection} name="key" title="Key" part=${record.key} url=${url} />
-    <${PartSection} name="value" title="Value" part=${record.value} url=${url} />
-    <${Headers} record=${record} url=${url} />`;
+    ]} /></section>`;
 }
 
-/** @param {Parameters<typeof Detail>[0] & {record: Api.RecordView}} props */
-function Actions({ topic, record, denied, onApplied }) {
-  const { partition, offset, key, value, headers, header_count, dead_letter } = record;
+/** @param {Props & {record: Api.RecordView, hasBytes: boolean}} props */
+function Actions({ topic, record, hasBytes, denied, onApplied }) {
+  const { key, value, headers, header_count, dead_letter } = record;
   const parts = [key, value, ...headers.map((header) => header.value)];
   const isCut =
     headers.length < header_count || parts.some((part) => part && (part.is_truncated || part.base64 === null));
-  const following = {
-    partitions: partition,
-    from: offset,
-    order: "oldest",
-    q: null,
-    since: null,
-    until: null,
-    live: null,
-  };
+
   const props = { search: { topic: topic.name }, records: [record], isWhole: true, onApplied };
-  return html`<div class="sheet-footer">
-    <${Button} kind="quiet" onClick=${() => changeSearch({ ...CLOSED, ...following })}>List from here<//>
-    <${Action} id="edit-record" icon="edit" text="Edit and send"
-      denied=${denied("write") || (isCut && "The record is too large to edit.")}>
-      <${Produce} topic=${topic} original=${record} onApplied=${onApplied} /><//>
-    <${Action} id="send-record" icon="send" text="Send again"><${SendAgain} ...${props} /><//>
+  // The policy is unknown without the permission DescribeConfigs. The preview then says if the topic is not compacted.
+  const isDeletable = key && value && (topic.cleanup_policy?.includes("compact") ?? true);
+  return html`<div class="row record-actions">
     ${dead_letter && html`<${Action} id="return-record" kind="primary" text="Return"><${ReturnDeadLetters} ...${props} /><//>`}
+    <${Action} id="edit-record" kind="quiet" icon="edit" text="Edit and send"
+      denied=${denied("write") || (hasBytes && isCut && "The record is too large to edit.")}>
+      ${hasBytes && html`<${Produce} topic=${topic} original=${record} onApplied=${onApplied} />`}<//>
+    <${Action} id="send-record" kind="quiet" icon="send" text="Send again"><${SendAgain} ...${props} /><//>
+    ${
+      isDeletable &&
+      html`<${Action} id="delete-key" kind="quiet" icon="trash" text="Delete this key"
+        denied=${denied("write") || (hasBytes && key.base64 === null && "The key is too large.")}>
+        <${DeleteKey} topic=${topic} record=${record} onApplied=${onApplied} /><//>`
+    }
   </div>`;
 }
 
-/** @param {Pick<import("../../topic.js").TabProps, "topic" | "denied"> & {onApplied: () => void}} props */
-export function Detail({ topic, denied, onApplied }) {
+/**
+ * Loads the record of the URL. Until it arrives, `data` is its row in the list, and never the previous record.
+ * @param {string} topic
+ * @param {Api.RecordView | undefined} row
+ */
+function useRecord(topic, row) {
+  const { partition, offset, key_encoding, value_encoding } = useRoute().query;
+  const query = { topic, partition, offset, key_encoding, value_encoding };
+  const isSettled = useDebounced(JSON.stringify(query), LOAD_DELAY_MS) === JSON.stringify(query);
+  const resource = useApi(isSettled ? "record" : null, query);
+  const isLoading = !isSettled || resource.isLoading;
+  /** @type {Resource<Api.RecordView>} */
+  const current = isLoading ? { ...resource, isLoading, data: row, error: undefined } : resource;
+  return current;
+}
+
+/** @param {Props & {navigation: import("./navigation.js").Navigation}} props */
+export function Detail({ topic, denied, navigation: { row, step, canStep, close }, onApplied }) {
   const url = useRoute().query;
-  const { partition, offset, key_encoding, value_encoding } = url;
-  const resource = useApi("record", { topic: topic.name, partition, offset, key_encoding, value_encoding });
-  /** @type {Api.RecordView | undefined} */
+  const resource = useRecord(topic.name, row);
   const record = resource.data;
-  const close = () => setQuery(CLOSED);
   const finish = () => {
-    close();
+    setQuery(revealList());
     onApplied();
   };
-  return html`<${Dialog} kind="panel" label="Record" onClose=${close}>
+  const content = html`
     <div class="row panel-header">
-      <h2>Partition ${record?.partition ?? partition}, offset ${record ? integer(record.offset) : offset}</h2>
+      <h2 aria-live="polite">Partition ${url.partition}, offset ${record ? integer(record.offset) : url.offset}</h2>
+      <${Button} kind="quiet" icon="up" label="Previous record" aria-disabled=${!canStep(-1) || undefined}
+        onClick=${() => canStep(-1) && step(-1)} />
+      <${Button} kind="quiet" icon="down" label="Next record" aria-disabled=${!canStep(1) || undefined}
+        onClick=${() => canStep(1) && step(1)} />
       ${record && html`<${CopyButton} icon="link" label="Copy the link" text=${shareLink(topic.name, record, url)} />`}
       <${Button} kind="quiet" icon="close" label="Close" onClick=${close} />
     </div>
+    ${record && html`<${Actions} topic=${topic} record=${record} hasBytes=${!resource.isLoading} denied=${denied} onApplied=${finish} />`}
     <div class="stack panel-body record" tabindex="0" role="group" aria-label="Contents of the record">
-      <${Loaded} resource=${resource}>${(record) => html`<${Body} record=${record} url=${url} />`}<//>
-    </div>
-    ${record && html`<${Actions} topic=${topic} record=${record} denied=${denied} onApplied=${finish} />`}
-  <//>`;
+      <${Loaded} resource=${resource}>${(record) => html`<${Body} topic=${topic.name} record=${record} url=${url} />`}<//>
+    </div>`;
+  if (!isWide.use()) return html`<${Dialog} kind="panel" label="Record" onClose=${close}>${content}<//>`;
+  return html`<section class="record-pane" aria-label="Record">
+    ${content}
+    <p class="record-keys"><kbd>↑</kbd><kbd>↓</kbd><span>Move</span><kbd>→</kbd><span>Contents</span>
+      <kbd>x</kbd><span>Select</span><kbd>Esc</kbd><span>Close</span></p>
+  </section>`;
 }

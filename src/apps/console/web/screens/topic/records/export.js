@@ -1,5 +1,6 @@
-/** Saves the results of the search as a file. */
+/** Saves the results of the search, or one key or value, as a file. */
 
+import { stream as readStream } from "../../../lib/api.js";
 import { bytes, integer, percent, plural } from "../../../lib/format.js";
 import { useStream } from "../../../lib/hooks.js";
 import { html, useEffect, useRef, useState } from "../../../lib/preact.js";
@@ -13,7 +14,7 @@ import { toast } from "../../../ui/toast.js";
 
 const RECORDS_MAX = 100_000;
 /** The browser holds the file in memory until it is saved. */
-const BYTES_MAX = 250e6;
+const BYTES_MAX = 250 * 2 ** 20;
 const FORMATS = {
   json: ["JSON lines", "Has the exact bytes. ottla produce --json reads the file."],
   decoded_json: [
@@ -111,3 +112,29 @@ function ExportDialog({ search }) {
 export const Export = ({ search }) => html`
   <${Button} icon="download" aria-haspopup="dialog" onClick=${() => setQuery({ dialog: "export" })}>Export<//>
   ${useRoute().query.dialog === "export" && html`<${ExportDialog} search=${search} />`}`;
+
+/**
+ * Saves the bytes of a key or value as the producer has written them. An incomplete download saves nothing.
+ * @param {{topic: string, record: Api.RecordView, name: "key" | "value"}} props
+ */
+export function Download({ topic, record, name }) {
+  const [isBusy, setBusy] = useState(false);
+  const save = async () => {
+    const { partition, offset } = record;
+    const body = { topic, partition, offset, is_key: name === "key" };
+    const parts = [];
+    setBusy(true);
+    try {
+      for await (const chunks of readStream("records/download", { body })) {
+        for (const chunk of chunks) parts.push(Uint8Array.from(atob(chunk), (char) => char.charCodeAt(0)));
+      }
+      const encoding = record[name]?.encoding;
+      const extension = encoding === "json" ? "json" : encoding === "text" ? "txt" : "bin";
+      download(`${topic}-${partition}-${offset}-${name}.${extension}`, parts);
+    } catch (error) {
+      toast(/** @type {Error} */ (error).message, "bad");
+    }
+    setBusy(false);
+  };
+  return html`<${Button} kind="quiet" icon="download" label="Download the ${name}" isBusy=${isBusy} onClick=${save} />`;
+}

@@ -1,15 +1,19 @@
-/** The dialog that writes a new record, or an edited copy of one. */
+/** The dialogs that write a new record, an edited copy of one, or a tombstone for its key. */
 
 import { html, useState } from "../../../lib/preact.js";
 import { useSession } from "../../../lib/session.js";
 import { ChangeDialog } from "../../../ui/change.js";
 import { Field, Select, TextArea } from "../../../ui/form.js";
+import { ENCODINGS } from "./query.js";
 import { partText } from "./table.js";
 
 /** @typedef {NonNullable<Api.Change<"produce-record">["value"]>} Input */
 /** @typedef {Input["encoding"] | "null"} Encoding */
 
 const isVerbatim = (/** @type {Api.Part} */ part) => part.encoding === "json" || part.encoding === "text";
+const BINARY = /** @type {const} */ (["int32", "int64", "uuid"]);
+/** The text of JSON lacks its byte order mark. */
+const isExact = (/** @type {Api.Part} */ part) => isVerbatim(part) && !part.base64?.startsWith("77u/");
 const hasSchemaId = (/** @type {Api.Part | null | undefined} */ part) => /^\d+$/.test(part?.schema?.id ?? "");
 
 /** Returns the first values of the form fields of a part. A text area replaces CR and CRLF by LF. */
@@ -17,6 +21,7 @@ function editable(/** @type {Api.Part | null | undefined} */ part) {
   if (!part) return { text: "", encoding: part === null ? "null" : "auto" };
   const text = part.text.replace(/\r\n?/g, "\n");
   if (hasSchemaId(part)) return { text, encoding: "schema" };
+  if (BINARY.some((binary) => binary === part.encoding)) return { text, encoding: part.encoding };
   if (part.encoding === "protobuf") return { text, encoding: "auto" };
   return isVerbatim(part) ? { text, encoding: "text" } : { text: part.base64 ?? "", encoding: "base64" };
 }
@@ -29,7 +34,7 @@ function input(text, encoding, original) {
   if (encoding === "null" || (encoding === "auto" && !text)) return null;
   const first = editable(original);
   const isUnedited = original && text === first.text && encoding === first.encoding;
-  if (isUnedited && isVerbatim(original)) return { text: original.text, encoding };
+  if (isUnedited && isExact(original)) return { text: original.text, encoding };
   // The panel denies the edit if a part lacks its bytes.
   if (isUnedited) return { text: /** @type {string} */ (original.base64), encoding: "base64" };
   if (encoding !== "schema" || !hasSchemaId(original)) return { text, encoding };
@@ -47,7 +52,7 @@ function parseHeaders(/** @type {string} */ text, /** @type {Api.RecordView["hea
     const index = unused.findIndex((header) => headerLine(header) === line);
     if (index >= 0) {
       const [{ name, value }] = unused.splice(index, 1);
-      return value && !isVerbatim(value)
+      return value && !isExact(value)
         ? { name, value: value.base64, is_base64: true }
         : { name, value: value?.text ?? null };
     }
@@ -77,7 +82,15 @@ export function Produce({ topic, original, onApplied }) {
     const isStale = (/** @type {{name: string}} */ { name }) =>
       parts[/^__(key|value)_schema_id$/.exec(name)?.[1] ?? ""]?.encoding === "schema";
     const headers = parseHeaders(fields.headers, original?.headers ?? []).filter((header) => !isStale(header));
-    return { topic: topic.name, partition: fields.partition ? Number(fields.partition) : null, ...parts, headers };
+    const isSameKey = fields.key === key.text && fields.key_encoding === key.encoding;
+    const partition = fields.partition ? Number(fields.partition) : null;
+    return {
+      topic: topic.name,
+      partition,
+      key_seen_in: original && isSameKey ? original.partition : null,
+      ...parts,
+      headers,
+    };
   };
   /** @type {(name: string, label: string, first: string, nullLabel: string) => Children} */
   const encoding = (name, label, first, nullLabel) => {
@@ -85,6 +98,7 @@ export function Produce({ topic, original, onApplied }) {
       { value: "auto", label: "Automatic" },
       { value: "text", label: "Text" },
       ...(hasRegistry ? [{ value: "schema", label: "Schema" }] : []),
+      ...BINARY.map((value) => ({ value, label: ENCODINGS[value] })),
       { value: "base64", label: "Base64" },
       { value: "null", label: nullLabel },
     ];
@@ -97,7 +111,7 @@ export function Produce({ topic, original, onApplied }) {
       hint=${hasRegistry && !original && `JSON is encoded with the subject ${topic.name}-value, if the registry has it.`} />
     <div class="pair">
       <${TextArea} label="Key" name="key" isCode rows="1" defaultValue=${key.text} disabled=${nulls.key} placeholder="None" />
-      <${Field} label="Partition" name="partition" type="number" min="0" max=${topic.partitions - 1} placeholder="By key" />
+      <${Field} label="Partition" name="partition" type="number" min="0" max=${topic.partitions - 1} placeholder="Automatic" />
     </div>
     <details open=${Boolean(original)}>
       <summary>Headers and encodings</summary>
@@ -110,5 +124,26 @@ export function Produce({ topic, original, onApplied }) {
         </div>
       </div>
     </details>
+  <//>`;
+}
+
+/** @param {{topic: Api.TopicSummary, record: Api.RecordView, onApplied: () => void}} props */
+export function DeleteKey({ topic, record: { key, partition, headers }, onApplied }) {
+  if (key?.base64 == null) return null;
+  /** @type {Api.Change<"produce-record">} */
+  const change = {
+    topic: topic.name,
+    partition: null,
+    key_seen_in: partition,
+    key: isExact(key) ? { text: key.text, encoding: "text" } : { text: key.base64, encoding: "base64" },
+    value: null,
+    // Consumers need this header to decode the key.
+    headers: headers
+      .filter(({ name }) => name === "__key_schema_id")
+      .map(({ name, value }) => ({ name, value: value?.base64 ?? null, is_base64: true })),
+  };
+  return html`<${ChangeDialog} name="produce-record" title="Delete this key" submit="Delete the key" change=${() => change}
+    done="Wrote a tombstone to ${topic.name}." onApplied=${onApplied}>
+    <div class="json" role="group" aria-label="Key">${partText(key).slice(0, 500)}</div>
   <//>`;
 }

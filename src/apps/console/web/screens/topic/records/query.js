@@ -10,6 +10,7 @@ export const ENCODINGS = {
   registry: "Schema registry",
   json: "JSON",
   text: "Text",
+  latin1: "Latin-1",
   message_pack: "MessagePack",
   int32: "32-bit integer",
   int64: "64-bit integer",
@@ -30,11 +31,13 @@ const point = (/** @type {string | undefined} */ text) =>
  */
 export function readSearch(topic, url) {
   const key = /^key\s*==\s*("(?:[^"\\]|\\["\\])*")$/.exec(url.q ?? "")?.[1];
+  // A number, a UUID or text outside of ASCII can be the decoded form of other bytes, which have another partition.
+  const isVerbatim = key && !url.key_encoding && !/^"(-?\d+|[\da-f-]{36})"$|[^ -~]/.test(key);
   return /** @satisfies {Api.Body<"records/search">} */ ({
     topic,
     filter: url.q ?? "",
     partitions: url.partitions?.split(",").map(Number) ?? [],
-    partitions_of_key: key && !url.all && !url.partitions && !url.live ? unquote(key) : undefined,
+    partitions_of_key: isVerbatim && !url.all && !url.partitions && !url.live ? unquote(key) : undefined,
     from: url.since ? { age_ms: url.since } : point(url.from),
     until: point(url.until),
     order: url.order === "oldest" ? "oldest_first" : "newest_first",

@@ -2,14 +2,14 @@
 
 import { integer, plural, ratio } from "../../../lib/format.js";
 import { useStream } from "../../../lib/hooks.js";
-import { classes, html, useState } from "../../../lib/preact.js";
+import { classes, html, useLayoutEffect, useState } from "../../../lib/preact.js";
 import { setQuery, useRoute } from "../../../lib/route.js";
 import { Button } from "../../../ui/button.js";
 import { Empty, ErrorState, Loading, Notice } from "../../../ui/feedback.js";
 import { Bar } from "../../../ui/value.js";
 import { changeSearch } from "./query.js";
 import { SendActions } from "./send.js";
-import { RecordTable } from "./table.js";
+import { RecordTable, SelectAll } from "./table.js";
 
 const PAGE_SIZE = 50;
 const OPPOSITE = /** @type {const} */ ({ newest_first: "oldest_first", oldest_first: "newest_first" });
@@ -67,6 +67,9 @@ const pageNumber = (/** @type {Fields} */ url) => Math.max(1, parseInt(url.page)
  */
 const sum = (partitions, field) => partitions.reduce((sum, partition) => sum + BigInt(partition[field] ?? 0), 0n);
 
+const endsEarly = (/** @type {Api.SearchProgress} */ { partitions }) =>
+  partitions.some((partition) => partition.ends_at_open_transaction);
+
 /** Names the searched part of an incomplete search. It rounds down, so that it never claims too much. */
 function searchedPart(
   /** @type {Api.SearchProgress} */ { fraction, partitions, omissions },
@@ -92,6 +95,7 @@ function summary({ records, progress, isRunning }, search, url) {
     return `${first}${integer(count)} of up to ${plural(total, "record")}`;
   }
   if (!search.filter || url.back) return shown;
+  if (progress.is_complete && endsEarly(progress)) return `${shown} before the open transaction`;
   const part = progress.is_complete ? "the whole range" : searchedPart(progress, search.order);
   return `${shown} in ${part} of up to ${plural(total, "record")}`;
 }
@@ -174,6 +178,10 @@ function NoRecords({ page: { progress, isRunning, undecodable }, search, isFirst
     const title = progress?.fraction ? `Not found in ${searchedPart(progress, search.order)}` : "Not searched yet";
     return html`<${Empty} icon="pause" title=${title}><p>Continue to search the rest.</p><//>`;
   }
+  if (endsEarly(progress) && isFirst) {
+    return html`<${Empty} icon="clock" title="${search.filter ? "Not found" : "No records"} before the open transaction">
+      <p>The records after its start have not been searched.</p><//>`;
+  }
   if (!isFirst) return html`<${Empty} icon="check" title="No further records" />`;
   if (search.filter) {
     const title = undecodable > 0n ? "Not found in the decoded records" : "Nothing found";
@@ -187,34 +195,49 @@ function NoRecords({ page: { progress, isRunning, undecodable }, search, isFirst
     <p>The topic has no committed records. Choose Live to watch for new ones, or Produce to write one.</p><//>`;
 }
 
+/** Returns the URL parameters of the adjacent pages. The first page has no cursor, so that it has the newest records. */
+function neighbours(/** @type {Page} */ page, /** @type {number} */ number) {
+  const first = { page: null, cursor: null, back: null };
+  const hasPrevious = number > 1 && !((page.isRunning || page.isStopped) && page.hasNext);
+  return {
+    previous: !hasPrevious ? null : number > 2 ? { page: number - 1, cursor: page.startCursor, back: true } : first,
+    next: page.hasNext ? { page: number + 1, cursor: page.endCursor, back: null } : null,
+  };
+}
+
 /** @param {{page: Page, number: number}} props */
 function Pager({ page, number }) {
-  /** @type {(changes: Query) => (event: ClickEvent) => void} */
+  /** @type {(changes: Query | null) => (event: ClickEvent) => void} */
   const go = (changes) => (event) => {
     event.currentTarget.closest(".records")?.scrollIntoView({ block: "start" });
-    setQuery({ page: null, cursor: null, back: null, ...changes }, { push: true });
+    if (changes) setQuery(changes, { push: true });
   };
-  // The first page has no cursor, so that it has the newest records.
-  const previous = number > 2 ? { page: number - 1, cursor: page.startCursor, back: true } : {};
-  const isIncomplete = page.isRunning || page.isStopped;
+  const { previous, next } = neighbours(page, number);
   return html`<nav class="row record-pager" aria-label="Pages of records">
     <span class="soft">Page ${integer(number)}</span>
-    <${Button} icon="left" label="Previous page" disabled=${number === 1 || (isIncomplete && page.hasNext)}
-      onClick=${go(previous)} />
-    <${Button} icon="right" label="Next page" disabled=${!page.hasNext}
-      onClick=${go({ page: number + 1, cursor: page.endCursor })} />
+    <${Button} icon="left" label="Previous page" disabled=${!previous} onClick=${go(previous)} />
+    <${Button} icon="right" label="Next page" disabled=${!next} onClick=${go(next)} />
   </nav>`;
 }
 
 /**
- * The caller must change the `key` of this component with the search and with the page.
- * @param {{search: import("./query.js").Search, onRefresh: () => void}} props
+ * @typedef {object} ListProps
+ * @property {import("./query.js").Search} search
+ * @property {import("./navigation.js").Selection} selection
+ * @property {(listing: import("./navigation.js").Listing) => void} onList
+ * @property {() => void} onRefresh
  */
-export function Results({ search, onRefresh }) {
+
+/**
+ * The caller must change the `key` of this component with the search and with the page.
+ * @param {ListProps} props
+ */
+export function Results({ search, selection, onList, onRefresh }) {
   const url = useRoute().query;
   const page = usePage(search, url);
   const { records, progress, error, isRunning, isStopped } = page;
   const number = pageNumber(url);
+  useLayoutEffect(() => onList({ records, isRunning, ...neighbours(page, number) }), [progress, isRunning]);
   if (error && !progress) {
     return error.code === "invalid_request"
       ? html`<${Notice} tone="bad" title="Invalid search.">${error.message}<//>`
@@ -222,7 +245,8 @@ export function Results({ search, onRefresh }) {
   }
   const isWhole = number === 1 && Boolean(progress?.is_complete);
   return html`
-    <div class="row record-status">
+    <div class=${classes("row record-status", selection.records.length > 0 && "has-selection")}>
+      <${SelectAll} records=${records} selection=${selection} />
       ${isRunning && html`<span class="spinner" />`}
       <span role="status" aria-busy=${isRunning}>${summary(page, search, url)}</span>
       <span class="row">
@@ -231,13 +255,17 @@ export function Results({ search, onRefresh }) {
         html`<${Button} icon=${isRunning ? "pause" : "play"} onClick=${isRunning ? page.cancel : page.resume}>
           ${isRunning ? "Cancel" : "Continue"}<//>`
       }
-        ${!isRunning && html`<${SendActions} search=${search} records=${records} isWhole=${isWhole} onApplied=${onRefresh} />`}
+        ${
+          !isRunning &&
+          html`<${SendActions} search=${search} records=${records} selection=${selection}
+          isWhole=${isWhole} onApplied=${onRefresh} />`
+        }
         <${Button} kind="quiet" icon="reload" label="Search again" onClick=${onRefresh} />
       </span>
     </div>
     ${progress && search.filter && !url.back && html`<${Coverage} progress=${progress} />`}
     <${Caveats} page=${page} search=${search} />
-    <${RecordTable} search=${search} records=${records}
+    <${RecordTable} search=${search} records=${records} selection=${selection}
       empty=${html`<${NoRecords} page=${page} search=${search} isFirst=${number === 1} />`} />
     ${(number > 1 || page.hasNext) && html`<${Pager} page=${page} number=${number} />`}`;
 }

@@ -3,6 +3,7 @@
 import { integer, plural } from "../../../lib/format.js";
 import { useStream } from "../../../lib/hooks.js";
 import { html, useState } from "../../../lib/preact.js";
+import { Button } from "../../../ui/button.js";
 import { ChangeDialog } from "../../../ui/change.js";
 import { Action } from "../../../ui/dialog.js";
 import { Notice } from "../../../ui/feedback.js";
@@ -11,7 +12,7 @@ import { Field, Select } from "../../../ui/form.js";
 /**
  * @typedef {object} Props
  * @property {Api.Body<"records/search">} search
- * @property {Api.RecordView[]} records The records on the screen.
+ * @property {Api.RecordView[]} records The selected records, or those on the screen.
  * @property {boolean} isWhole Whether the search has no other matches.
  * @property {() => void} onApplied
  */
@@ -22,10 +23,10 @@ const addresses = (/** @type {Api.RecordView[]} */ records) =>
   records.map(({ partition, offset }) => ({ partition, offset }));
 
 /**
- * Lets the user choose between the records on the screen and all matches. `selected` is empty while those are searched.
+ * Lets the user choose between the given records and all matches. `selected` is empty while those are searched.
  * @param {Props} props
  */
-function useSelection({ search, records, isWhole }) {
+function useScope({ search, records, isWhole }) {
   const [isAll, setAll] = useState(false);
   const [found, setFound] = useState({ records: /** @type {Props["records"]} */ ([]), isComplete: false });
   const stream = useStream(isAll ? "records/search" : null, {
@@ -41,7 +42,7 @@ function useSelection({ search, records, isWhole }) {
   });
   const isDone = stream.status === "ended";
   const options = [
-    { value: "", label: `The ${plural(records.length, "record")} on this page` },
+    { value: "", label: records.length === 1 ? "This record" : `These ${plural(records.length, "record")}` },
     { value: "all", label: `All results, at most ${integer(RECORDS_MAX)}` },
   ];
   const fields = html`
@@ -62,20 +63,23 @@ function useSelection({ search, records, isWhole }) {
 /** @param {Props} props */
 export function SendAgain(props) {
   const { topic } = props.search;
-  const { selected, fields } = useSelection(props);
-  const change = (/** @type {Fields} */ { to }) =>
-    selected.length ? { topic, to: to.trim(), records: addresses(selected) } : null;
+  const { selected, fields } = useScope(props);
+  const [to, setTo] = useState("");
+  const change = () => (selected.length && to.trim() ? { topic, to: to.trim(), records: addresses(selected) } : null);
   return html`<${ChangeDialog} name="send-again" title="Send again" submit="Send" change=${change}
     done=${({ records, to }) => `Sent ${plural(records.length, "record")} to ${to}.`} onApplied=${props.onApplied}>
     ${fields}
-    <${Field} label="To topic" name="to" required maxlength="249" defaultValue=${topic}
-      hint="Keys, values and headers keep their bytes." />
+    <div class="record-target">
+      <${Field} label="To topic" maxlength="249" value=${to} onInput=${(event) => setTo(event.currentTarget.value)} />
+      <${Button} onClick=${() => setTo(topic)}>This topic<//>
+    </div>
+    <p class="hint">Keys, values and headers keep their bytes.</p>
   <//>`;
 }
 
 /** @param {Props} props */
 export function ReturnDeadLetters(props) {
-  const { selected, fields } = useSelection(props);
+  const { selected, fields } = useScope(props);
   const [chosen, choose] = useState("");
   const letters = selected.filter(({ dead_letter }) => dead_letter && !dead_letter.lacks_value);
   const topics = [...new Set(letters.flatMap(({ dead_letter }) => dead_letter?.topic ?? []))].sort();
@@ -99,12 +103,22 @@ export function ReturnDeadLetters(props) {
   <//>`;
 }
 
-/** @param {Props} props */
-export const SendActions = (props) =>
-  props.records.length > 0 &&
-  html`
+/**
+ * The actions for the selected records. Dead letters can also be returned without a selection.
+ * @param {Props & {selection: import("./navigation.js").Selection}} props
+ */
+export function SendActions({ selection, ...listed }) {
+  const count = selection.records.length;
+  const props = count ? { ...listed, records: selection.records } : listed;
+  return html`
+    ${
+      count > 0 &&
+      html`<${Button} kind="quiet" icon="close" title="Clear the selection" onClick=${selection.clear}>
+        ${integer(count)} selected<//>
+      <${Action} id="send" icon="send" text="Send again"><${SendAgain} ...${props} /><//>`
+    }
     ${
       props.records.some((record) => record.dead_letter) &&
       html`<${Action} id="return" text="Return dead letters"><${ReturnDeadLetters} ...${props} /><//>`
-    }
-    <${Action} id="send" kind="quiet" icon="send" text="Send again"><${SendAgain} ...${props} /><//>`;
+    }`;
+}

@@ -1,11 +1,13 @@
 /** The table of records, for search results and the live tail. */
 
-import { parseJson, unquote } from "../../../lib/json.js";
-import { html } from "../../../lib/preact.js";
+import { parseJson, unquote, withCharacters, withSymbols } from "../../../lib/json.js";
+import { html, useMemo, useRef } from "../../../lib/preact.js";
 import { href, useRoute } from "../../../lib/route.js";
 import { CopyButton } from "../../../ui/button.js";
+import { Checkbox } from "../../../ui/form.js";
 import { Table } from "../../../ui/table.js";
 import { Badge, Integer, Time } from "../../../ui/value.js";
+import { recordId } from "./navigation.js";
 import { pathText, readColumns, shareLink } from "./query.js";
 
 const CELL_LENGTH_MAX = 300;
@@ -20,7 +22,11 @@ export const hex = (/** @type {string} */ base64) =>
 
 /** Returns the text of a part, or the first of its bytes. */
 export const partText = (/** @type {Api.Part} */ part) =>
-  part.form === "base64" ? hex(part.text.slice(0, 136)) : part.text;
+  part.form === "base64"
+    ? hex(part.text.slice(0, 136))
+    : part.form === "json"
+      ? withCharacters(part.text)
+      : withSymbols(part.text);
 
 /**
  * Marks a record of a transaction that is not committed.
@@ -50,15 +56,16 @@ function Excerpt({ text, pattern }) {
 const JsonExcerpt = ({ text }) =>
   text
     .slice(0, CELL_LENGTH_MAX)
-    .split(/([[\]{},]+"[^"\\]*":)/)
+    .split(/([[\]{},]+ ?"[^"\\]*":)/)
     .map((piece, index) => (index % 2 ? html`<span class="record-syntax">${piece}</span>` : piece));
 
 /** @param {{part: Api.Part | null, absent: string, pattern: RegExp | null}} props */
 function PartCell({ part, absent, pattern }) {
+  const text = useMemo(() => (part ? partText(part) : ""), [part]);
   if (!part?.text) return html`<span class="unknown">${part ? "empty" : absent}</span>`;
-  const Text = part.form === "json" && !pattern?.test(part.text) ? JsonExcerpt : Excerpt;
+  const Text = part.form === "json" && !pattern?.test(text) ? JsonExcerpt : Excerpt;
   return html`${part.problem && html`<${Badge} tone="warn" title=${part.problem}>not decoded<//>`}
-    <code><${Text} text=${partText(part)} pattern=${pattern} /></code>`;
+    <code><${Text} text=${text} pattern=${pattern} /></code>`;
 }
 
 /**
@@ -90,16 +97,36 @@ function FieldCell({ record, path: [root, ...path] }) {
 
 /** A click anywhere in a row follows its link, unless the user has selected text. */
 function openRow(/** @type {ClickEvent} */ event) {
-  if (event.target.closest("a, button") || getSelection()?.toString()) return;
+  if (event.target.closest("a, button, label") || getSelection()?.toString()) return;
   event.target.closest("tbody tr")?.querySelector("a")?.click();
 }
 
-/** @param {{search: import("./query.js").Search, records: Api.RecordView[], empty: Children}} props */
-export function RecordTable({ search, records, empty }) {
+/** @typedef {{records: Api.RecordView[], selection: import("./navigation.js").Selection}} Rows */
+
+/** @param {Rows} props */
+export const SelectAll = ({ records, selection }) =>
+  records.length > 0 &&
+  html`<${Checkbox} label="" aria-label="Select all records on this page" title="Select all records on this page"
+    checked=${records.every(selection.has)} onChange=${(event) => selection.set(records, event.currentTarget.checked)} />`;
+
+/** @param {Rows & {search: import("./query.js").Search, empty: Children}} props */
+export function RecordTable({ search, records, selection, empty }) {
   const { segments, query: url } = useRoute();
   const literal = search.filter.replace(/^"(.+)"$/, "$1").replace(/[\\^$.*+?()[\]{}|]/g, "\\$&");
   const pattern = literal ? new RegExp(literal, "i") : null;
   const link = (/** @type {Api.RecordView} */ { partition, offset }) => href(segments, { ...url, partition, offset });
+  const lastClicked = useRef(/** @type {Api.RecordView | null} */ (null));
+  const select = (/** @type {Api.RecordView} */ record, /** @type {boolean} */ isRange) => {
+    const ends = [records.indexOf(record), records.findIndex((other) => other === lastClicked.current)];
+    const range = isRange && ends[1] >= 0 ? records.slice(Math.min(...ends), Math.max(...ends) + 1) : [record];
+    selection.set(range, !selection.has(record));
+    lastClicked.current = record;
+  };
+  const time = (/** @type {Api.RecordView} */ record) => html`
+    <${Checkbox} label="" aria-label="Select partition ${record.partition}, offset ${record.offset}"
+      checked=${selection.has(record)} onClick=${(event) => select(record, event.shiftKey)} />
+    <a href=${link(record)} data-record=${recordId(record)} aria-current=${recordId(record) === recordId(url)}>
+      <${Time} ms=${record.timestamp_ms} hasMillis /></a>`;
   const key = (/** @type {Api.RecordView} */ record) =>
     html`<span class="record-text short"><${PartCell} part=${record.key} absent="null" pattern=${pattern} /></span>`;
   const value = (/** @type {Api.RecordView} */ record) => html`<span class="record-text fill">
@@ -111,10 +138,7 @@ export function RecordTable({ search, records, empty }) {
   const hasFailures = records.some(({ dead_letter }) => dead_letter?.reason);
   /** @type {Column<Api.RecordView>[]} */
   const columns = [
-    {
-      label: "Time",
-      cell: (record) => html`<a href=${link(record)}><${Time} ms=${record.timestamp_ms} hasMillis /></a>`,
-    },
+    { label: "Time", cell: time },
     { label: "Partition", isNumeric: true, cell: ({ partition }) => partition },
     { label: "Offset", isNumeric: true, cell: ({ offset }) => html`<${Integer} value=${offset} />` },
     { label: "Key", cell: key },
@@ -122,7 +146,7 @@ export function RecordTable({ search, records, empty }) {
       label: pathText(path),
       cell: (/** @type {Api.RecordView} */ record) => html`<${FieldCell} record=${record} path=${path} />`,
     })),
-    ...(hasFailures ? [{ label: "Failure", cell: failure }] : []),
+    ...(hasFailures ? [{ label: "Failure", isOptional: Boolean(url.offset), cell: failure }] : []),
     { label: "Value", isWide: true, cell: value },
     {
       label: "Link",
@@ -132,7 +156,6 @@ export function RecordTable({ search, records, empty }) {
     },
   ];
   return html`<div class="record-table" onClick=${openRow}>
-    <${Table} caption="Records" columns=${columns} rows=${records} empty=${empty}
-      rowKey=${({ partition, offset }) => `${partition}-${offset}`} />
+    <${Table} caption="Records" columns=${columns} rows=${records} empty=${empty} rowKey=${recordId} />
   </div>`;
 }

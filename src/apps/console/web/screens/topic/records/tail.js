@@ -2,11 +2,12 @@
 
 import { integer, plural } from "../../../lib/format.js";
 import { useStream } from "../../../lib/hooks.js";
-import { html, useRef, useState } from "../../../lib/preact.js";
+import { html, useLayoutEffect, useRef, useState } from "../../../lib/preact.js";
 import { Button } from "../../../ui/button.js";
 import { Empty, Notice } from "../../../ui/feedback.js";
 import { Status } from "../../../ui/value.js";
 import { MissingPartitions } from "./results.js";
+import { SendActions } from "./send.js";
 import { RecordTable } from "./table.js";
 
 const ROWS_MAX = 100;
@@ -15,8 +16,8 @@ const LAG_MIN = 1000n;
 /** Rendering for each record would keep the browser busy. */
 const RENDER_DELAY_MS = 250;
 
-/** @param {{search: import("./query.js").Search}} props */
-export function Tail({ search }) {
+/** @param {import("./results.js").ListProps} props */
+export function Tail({ search, selection, onList, onRefresh }) {
   const received = useRef({
     records: /** @type {Api.RecordView[]} */ ([]),
     count: 0,
@@ -24,6 +25,7 @@ export function Tail({ search }) {
     status: /** @type {Api.TailStatus | null} */ (null),
   });
   const [{ records, count, starts, status }, show] = useState(received.current);
+  useLayoutEffect(() => onList({ records }), [records]);
   const timer = useRef(0);
   const update = (/** @type {Partial<typeof received.current>} */ changes) => {
     received.current = { ...received.current, ...changes };
@@ -64,8 +66,11 @@ export function Tail({ search }) {
       <${Button} icon=${isOpen ? "pause" : "play"} onClick=${isOpen ? stream.cancel : stream.restart}>
         ${isOpen ? "Pause" : "Resume"}<//>
       <span>${notes.filter(Boolean).join(" · ")}</span>
+      <span class="row">
+        <${SendActions} search=${search} records=${[]} selection=${selection} isWhole onApplied=${onRefresh} />
+      </span>
     </div>
     ${stream.error && html`<${Notice} tone="bad" title="The tail has stopped.">${stream.error.message}<//>`}
     <${MissingPartitions} omissions=${status?.omissions} />
-    <${RecordTable} search=${search} records=${records} empty=${empty} />`;
+    <${RecordTable} search=${search} records=${records} selection=${selection} empty=${empty} />`;
 }
