@@ -22,6 +22,9 @@ const VALUES_MAX: usize = 500;
 /// Shorter secrets occur in other words by chance, so they are masked only as whole words.
 const SUBSTRING_BYTES_MIN: usize = 6;
 
+/// A shorter segment of the path of a URL is taken for a name.
+const PATH_TOKEN_BYTES_MIN: usize = 20;
+
 /// Settings of Connect itself that are never secret.
 const PUBLIC_KEYS: &[&str] = &[
     "name",
@@ -71,13 +74,15 @@ static REFERENCE: LazyLock<Regex> = LazyLock::new(|| regex(r"\$\{[\w.-]+:[^{}]*\
 static INVALID_VALUE: LazyLock<Regex> =
     LazyLock::new(|| regex(r"(?s)Invalid value (.*?) for configuration ([\w.-]+)"));
 /// Secrets inside a text. Each capture group is a secret.
-static EMBEDDED: LazyLock<[Regex; 5]> = LazyLock::new(|| {
+static EMBEDDED: LazyLock<[Regex; 6]> = LazyLock::new(|| {
     [
         // The password of a URL may contain a comma or an @, and a comma may also separate URLs.
         r"://[^\s:/@]*:([^\s@]+)@",
         r"://[^\s:/@]*:([^\s,]+)@",
         r"(?i)jdbc:oracle:\w+:[^\s/@]+/(\S+)@",
         r#"(?i)authorization\W{1,5}(?:basic|bearer) ([^\s"',]+)"#,
+        // HTTP headers. The hyphen distinguishes their names from the words of a message, as in "Unexpected token: x".
+        r#"(?i)(?:\w-(?:auth|key|password|secret|signature|token)|\bapi_?key)["']?[ \t]*:[ \t]*["']?([^\s"',|]+)"#,
         // Options in JAAS text, query strings, connection strings and JSON.
         r#"(?ix)
             (?: pass(?:word|wd|phrase) | pwd | secret | token | (?:access|account|api|private|secret)[._-]?key | [?&]sig )
@@ -88,6 +93,9 @@ static EMBEDDED: LazyLock<[Regex; 5]> = LazyLock::new(|| {
     ]
     .map(regex)
 });
+
+/// An HTTP URL. The capture group is its path.
+static URL: LazyLock<Regex> = LazyLock::new(|| regex(r#"(?i)https?://[^\s/]+(/[^\s?#"',]+)"#));
 
 #[allow(clippy::expect_used, reason = "the patterns are constants")]
 fn regex(pattern: &str) -> Regex {
@@ -134,6 +142,9 @@ impl Secrets {
             }
             for secret in embedded(&blank_references(value)) {
                 self.add_value(value.get(secret).unwrap_or_default());
+            }
+            for secret in secrets_in_paths(key, &blank_references(value)) {
+                self.add_value(secret);
             }
         }
     }
@@ -282,6 +293,22 @@ fn embedded(blanked: &str) -> impl Iterator<Item = Range<usize>> {
         .filter_map(|found| found.iter().skip(1).flatten().next())
         .filter(|secret| !is_blank(secret.as_str()))
         .map(|secret| secret.range())
+}
+
+/// Returns the segments of URL paths that look like tokens. The URL of a webhook is a credential, so its whole path is secret.
+fn secrets_in_paths<'a>(key: &str, blanked: &'a str) -> Vec<&'a str> {
+    let is_token = |segment: &&str| {
+        segment.len() >= PATH_TOKEN_BYTES_MIN && segment.contains(|c: char| c.is_ascii_digit())
+    };
+    let mut secrets = Vec::new();
+    for (url, [path]) in URL.captures_iter(blanked).map(|found| found.extract()) {
+        secrets.extend(path.split(['/', '\0']).filter(is_token));
+        let is_webhook = [key, url].iter().any(|text| text.to_lowercase().contains("hook"));
+        if is_webhook && !path.contains('\0') {
+            secrets.push(path.trim_start_matches('/'));
+        }
+    }
+    secrets
 }
 
 fn is_whole_word(text: &str, range: &Range<usize>) -> bool {

@@ -73,6 +73,17 @@ fn secrets_are_masked_in_settings_and_in_messages() {
             "Authorization: Bearer ********",
         ),
         (
+            "http.headers",
+            "Accept:text/plain|X-Api-Key:MARKER|A:b",
+            "Accept:text/plain|X-Api-Key:********|A:b",
+        ),
+        (
+            "http.headers",
+            "Private-Token: MARKER,A:b",
+            "Private-Token: ********,A:b",
+        ),
+        ("webhook.url", "https://a/MARKER", "https://a/********"),
+        (
             "body",
             r#"{"client_secret": "MARKER"}"#,
             r#"{"client_secret": "********"}"#,
@@ -81,6 +92,27 @@ fn secrets_are_masked_in_settings_and_in_messages() {
         let secrets = secrets_of(key, value);
         assert_eq!(secrets.mask_setting(key, value), masked);
         assert_eq!(secrets.mask("é MARKER é"), "é ******** é", "{value}");
+    }
+}
+
+#[test]
+fn tokens_in_the_paths_of_urls_are_masked() {
+    for (url, masked) in [
+        (
+            "https://hooks.example/services/T1/B2/abc",
+            "https://hooks.example/********",
+        ),
+        (
+            "https://a/bot12:abcdefghijklmnopqrst/send",
+            "https://a/********/send",
+        ),
+        (
+            "https://hooks.example/a/${env:T}",
+            "https://hooks.example/a/${env:T}",
+        ),
+        ("https://a/apis/ccompat/v7", "https://a/apis/ccompat/v7"),
+    ] {
+        assert_eq!(secrets_of("url", url).mask_setting("url", url), masked);
     }
 }
 
