@@ -1,6 +1,11 @@
 //! Handles commands and options that users know from other Kafka tools: as hidden aliases, or with a hint if Ottla's
 //! command behaves differently.
 
+use clap::Parser as _;
+use clap::error::ErrorKind;
+
+use super::OnlyCommands;
+
 /// Aliases and the Ottla commands that they expand to. The first match applies.
 const ALIASES: &[(&str, &str)] = &[
     ("topic produce", "produce"),
@@ -16,6 +21,18 @@ const ALIASES: &[(&str, &str)] = &[
 const HINTS: &[(&str, &str, &str)] = &[
     ("start", "run a node", "ottla [server.properties]"),
     ("tail", "print new records", "ottla consume TOPIC --from end"),
+    (
+        "maintenance",
+        "prepare a node for a restart",
+        "ottla broker maintenance",
+    ),
+    ("roll", "restart all nodes, one at a time", "ottla cluster roll"),
+    ("decommission", "remove a broker", "ottla broker decommission ID"),
+    (
+        "console",
+        "start a node with the web console at http://localhost:9644",
+        "ottla",
+    ),
     (
         "topic add-partitions",
         "add partitions",
@@ -50,7 +67,19 @@ pub(super) fn resolve(arguments: &mut Vec<String>) -> Result<(), String> {
     if has_command(arguments, "produce") || has_command(arguments, "consume") {
         move_topic_first(arguments);
     }
+    if has_command(arguments, "balance") && lacks_verb(arguments) {
+        arguments.insert(2, "status".to_owned());
+    }
     Ok(())
+}
+
+fn lacks_verb(arguments: &[String]) -> bool {
+    OnlyCommands::try_parse_from(arguments).is_err_and(|error| {
+        matches!(
+            error.kind(),
+            ErrorKind::MissingSubcommand | ErrorKind::DisplayHelpOnMissingArgumentOrSubcommand
+        )
+    })
 }
 
 /// Returns whether the arguments begin with these words. Nouns can be in the plural.
@@ -74,8 +103,6 @@ fn move_topic_first(arguments: &mut Vec<String>) {
 
 #[cfg(test)]
 mod tests {
-    use clap::Parser as _;
-
     use super::*;
     use crate::Cli;
 
@@ -98,10 +125,28 @@ mod tests {
             ("consume -c 1 -t orders -e", "consume orders -c 1 -e"),
             ("produce a --topic orders", "produce orders a"),
             ("produce orders -- -t a", "produce orders -- -t a"),
+            ("balance", "balance status"),
+            ("balance -b a:1 -o json", "balance status -b a:1 -o json"),
+            ("balance -b a:1 pause", "balance -b a:1 pause"),
             ("group lag billing", "group lag billing"),
             ("group list -t share", "group list -t share"),
         ] {
             assert_eq!(resolved(guess).as_deref(), Ok(command));
+        }
+    }
+
+    #[test]
+    fn hints_name_the_whole_command() {
+        for (guess, command) in [
+            ("maintenance", "ottla broker maintenance"),
+            ("roll", "ottla cluster roll"),
+            ("decommission 4", "ottla broker decommission"),
+            ("console", "localhost:9644"),
+        ] {
+            assert!(
+                resolved(guess).is_err_and(|hint| hint.contains(command)),
+                "{guess}"
+            );
         }
     }
 
