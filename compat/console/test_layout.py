@@ -8,6 +8,7 @@ import pytest
 from _deployment import Program
 from _visitor import DESKTOP, PHONE, Visitor, expect, route
 
+import toolchains
 from harness import Ctx, eventually
 
 pytestmark = [pytest.mark.ottla, pytest.mark.slow, pytest.mark.alone, pytest.mark.timeout(600)]
@@ -76,6 +77,7 @@ def test_an_edge_ends_at_the_middle_of_its_node(visitor):
 
 
 def test_a_toast_is_above_the_record_panel(visitor):
+    visitor.page.set_viewport_size({"width": PHONE, "height": 844})
     visitor.open(route("topics", "orders") + "?partition=0&offset=0")
     expect(visitor.dialog).to_contain_text("order_id")
     visitor.page.evaluate("import('./ui/toast.js').then(({toast}) => toast('Stays until it is dismissed.', 'bad'))")
@@ -100,3 +102,21 @@ def test_a_user_links_to_its_quota(visitor):
     visitor.open(route("access", "users"))
     visitor.link("Edit the quota of storefront").click()
     expect(visitor.dialog.get_by_label("Produce")).to_have_value("1048576")
+
+
+def test_charts_have_a_placeholder_while_they_load(visitor):
+    visitor.page.route("**/api/v1/history?*", lambda request: None)
+    visitor.page.reload()
+    expect(visitor.main.locator(".chart .loading")).to_have_count(2)
+    expect(visitor.main).not_to_contain_text("No samples yet")
+
+
+def test_a_client_logs_in_with_the_shown_configuration(ctx, visitor):
+    for choice in ("SHOP", "SCRAM-SHA-256", "librdkafka"):
+        visitor.button(choice).click()
+    shown = visitor.main.locator(".command code").filter(has_text="sasl.username")
+    lines = re.sub("USER|PASSWORD", "demo", shown.inner_text()).splitlines()
+    settings = dict(line.split("=", 1) for line in lines)
+    program = f"import confluent_kafka; print(confluent_kafka.Producer({settings}).list_topics(timeout=50).topics)"
+    assert "orders" in ctx.sh(toolchains.python_interpreter(), "-c", program).out
+    assert visitor.faults() == []

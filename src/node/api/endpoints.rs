@@ -8,7 +8,7 @@
 
 use kafka_protocol::messages::MetadataRequest;
 use kafka_protocol::protocol::StrBytes;
-use ottla_config::BrokerConfig;
+use ottla_config::{BrokerConfig, Listener};
 use ottla_metadata::Image;
 
 use super::{Ctx, client_failover};
@@ -36,7 +36,7 @@ pub fn brokers(ctx: &Ctx, image: &Image) -> Vec<Endpoint> {
 pub fn broker(ctx: &Ctx, image: &Image, id: i32) -> Option<Endpoint> {
     let broker = image.brokers.get(&id)?;
     let listener = &ctx.connection.listener;
-    let (host, port) = if id == ctx.node.config.node_id && answers_with_own_address(ctx, image) {
+    let (host, port) = if id == ctx.node.config.node_id && answers_with_own_address(ctx, listener, image) {
         (
             ctx.connection.local_addr.ip().to_canonical().to_string(),
             ctx.connection.local_addr.port(),
@@ -60,8 +60,7 @@ pub fn broker(ctx: &Ctx, image: &Image, id: i32) -> Option<Endpoint> {
 /// Returns whether clients get the address that they have connected to, instead of the name of the machine. A single node that listens
 /// on all interfaces then serves localhost, container networks and LANs without `advertised.listeners`. Certificates and Kerberos
 /// tickets are issued for host names, so this does not apply to TLS and GSSAPI.
-fn answers_with_own_address(ctx: &Ctx, image: &Image) -> bool {
-    let listener = &ctx.connection.listener;
+pub fn answers_with_own_address(ctx: &Ctx, listener: &Listener, image: &Image) -> bool {
     listener.is_wildcard()
         && is_only_node(&ctx.node.config, image)
         && ctx.node.config.advertised_address(listener).is_none()
@@ -85,7 +84,7 @@ pub fn own_controller(ctx: &Ctx) -> (StrBytes, u16) {
         .controller
         .local_handle()
         .ok()
-        .filter(|_| !answers_with_own_address(ctx, &ctx.image()));
+        .filter(|_| !answers_with_own_address(ctx, listener, &ctx.image()));
     let (host, port) = match controller.and_then(|controller| controller.endpoint(&listener.name)) {
         Some(endpoint) => (endpoint.host.clone(), endpoint.port),
         None => (at.ip().to_canonical().to_string(), at.port()),

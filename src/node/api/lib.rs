@@ -17,7 +17,7 @@ pub mod cpu_permits;
 mod ctx;
 pub mod dispatch;
 pub mod elections;
-mod endpoints;
+pub mod endpoints;
 pub mod event_counts;
 mod forwarding;
 pub mod hidden_topics;

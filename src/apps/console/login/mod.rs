@@ -6,6 +6,7 @@ mod sessions;
 
 use axum::http::{HeaderValue, Method, header};
 use axum::response::Response;
+use ottla_config::{Settings as _, keys};
 use ottla_http::{Caller, Owner};
 use serde::{Deserialize, Serialize};
 use tracing::info;
@@ -166,6 +167,10 @@ struct NodeView<'a> {
     is_broker: bool,
     is_controller: bool,
     cluster_id: Option<&'a str>,
+    /// `ottla.console.cluster.name`. The login page shows it too.
+    cluster_name: Option<String>,
+    /// `ottla.console.cluster.color`.
+    cluster_color: String,
 }
 
 impl LoginView {
@@ -215,6 +220,8 @@ fn describe(request: &Request, user: Option<&User>) -> Response {
             is_broker: node.config.is_broker,
             is_controller: node.config.is_controller,
             cluster_id: user.map(|_| node.cluster_id.as_str()),
+            cluster_name: node.config.get(keys::OTTLA_CONSOLE_CLUSTER_NAME),
+            cluster_color: node.config.get(keys::OTTLA_CONSOLE_CLUSTER_COLOR),
         },
         now_ms: node.clock.now_ms(),
     })

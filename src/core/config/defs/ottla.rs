@@ -18,6 +18,12 @@ config_defs! { OTTLA for Broker:
     OTTLA_CONSOLE_ANONYMOUS_CHANGES_ENABLE "ottla.console.anonymous.changes.enable" Boolean = "false", Any, Medium ReadOnly Used,
         "Whether every client that reaches the console of a cluster without authentication and ACLs can make changes. Otherwise, \
          changes without a login need a console on a loopback address, which a container cannot publish.";
+    OTTLA_CONSOLE_CLUSTER_COLOR "ottla.console.cluster.color" String = "auto",
+        OneOf(&["auto", "red", "orange", "yellow", "green", "teal", "blue", "purple", "pink"]), Low ReadOnly Used,
+        "Colour that marks this cluster on every page of the console. `auto` derives it from the cluster id.";
+    OTTLA_CONSOLE_CLUSTER_NAME "ottla.console.cluster.name" String = null, Any, Medium ReadOnly Used,
+        "Name of this cluster on every page of the console and in every confirmation, such as `production`. The default contains \
+         the start of the cluster id.";
     OTTLA_CONSOLE_CONNECT_NAME_EDIT "ottla.console.connect.NAME.edit" Boolean = "false", Any, Low ReadOnly Used,
         "Whether the console may create, edit and validate connectors of this Kafka Connect cluster. Connector settings can run \
          code on the workers.";

@@ -3,6 +3,7 @@
 import { get, stream } from "./api.js";
 import { useEffect, useLayoutEffect, useRef, useState } from "./preact.js";
 import { queryString } from "./route.js";
+import { clusterName, useSession } from "./session.js";
 import { createStore } from "./store.js";
 
 /** @typedef {import("./api.js").ApiError} ApiError */
@@ -141,5 +142,6 @@ export function useDebounced(value, delayMs) {
 
 /** Sets the title of the browser tab. */
 export function useTitle(/** @type {string} */ title) {
-  useEffect(() => void (document.title = `${title} · Ottla`), [title]);
+  const text = [title, clusterName(useSession().node), "Ottla"].filter(Boolean).join(" · ");
+  useEffect(() => void (document.title = text), [text]);
 }

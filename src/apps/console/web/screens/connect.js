@@ -56,7 +56,7 @@ function NotConfigured() {
     <div class="table"><${Empty} icon="connect" title="No Connect cluster is configured">
       <p>To see and operate connectors, add the URL of a worker to <code>server.properties</code> and restart this
         node. Choose any name in place of <code>main</code>.</p>
-      <${Command} text="ottla.console.connect.main.url=http://localhost:8083" />
+      <${Command} text="ottla.console.connect.main.url=http://localhost:8083" label="Copy the setting" />
       ${
         compacted.length > 0 &&
         html`<p class="section">Without a URL, the console can show the states in a cluster's status topic:</p>

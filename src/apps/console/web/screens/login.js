@@ -6,6 +6,7 @@ import { html, useEffect, useRef, useState } from "../lib/preact.js";
 import { navigate, useRoute } from "../lib/route.js";
 import { session, useSession } from "../lib/session.js";
 import { Button } from "../ui/button.js";
+import { ClusterName } from "../ui/cluster-name.js";
 import { Notice } from "../ui/feedback.js";
 import { Field } from "../ui/form.js";
 
@@ -48,6 +49,7 @@ export default function Login() {
   return html`<div class="login">
     <img src="mark.svg" alt="" width="44" height="44" />
     <h1>Log in to Ottla</h1>
+    <${ClusterName} />
     <p class="soft">The cluster's ACLs decide what you can see and change.</p>
     <div class="card stack">
       ${error && html`<${Notice} tone="bad">${error}<//>`}

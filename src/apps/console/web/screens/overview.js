@@ -5,7 +5,7 @@ import { useApi } from "../lib/hooks.js";
 import { html } from "../lib/preact.js";
 import { href } from "../lib/route.js";
 import { useSession } from "../lib/session.js";
-import { Command } from "../ui/button.js";
+import { Command, CopyButton } from "../ui/button.js";
 import { Empty, ErrorState, Loading } from "../ui/feedback.js";
 import { bytesPerSecond, History } from "../ui/history.js";
 import { Icon } from "../ui/icon.js";
@@ -16,6 +16,7 @@ import { Badge, Bar, Bytes, Count, Unknown } from "../ui/value.js";
 import { CHARTS } from "./cluster/charts.js";
 import { diskTone, diskUsage, fullestDisk, healthFindings, reportFindings } from "./cluster/findings.js";
 import { Pending, useHealth, useReports } from "./cluster/summary.js";
+import { Connection, useListeners } from "./overview/connection.js";
 import { connectorFindings, groupFindings, refusalFindings } from "./overview/findings.js";
 
 /**
@@ -100,12 +101,12 @@ function Figures({ health, reports, groups, connectors }) {
   const link = (/** @type {string} */ path, /** @type {string} */ label) =>
     html`<a href=${href([path])}>${label}<${Icon} name="right" /></a>`;
   return html`<${Stats}>
-    <${Stat} label=${link("cluster", "Brokers")} tone=${fenced ? "bad" : undefined}
+    <${Stat} label=${link("cluster", "Brokers")} tone=${health.data?.problems.some(({ kind }) => kind === "fenced") ? "bad" : undefined}
       detail=${health.data && (fenced ? `${fenced} fenced` : "None fenced")}>
       ${health.data ? (fenced ? `${health.data.brokers} of ${health.data.brokers + fenced}` : health.data.brokers) : pending(health)}<//>
     <${Stat} label=${link("topics", "Topics")} detail=${health.data && plural(health.data.partitions, "partition")}>
       ${health.data ? integer(health.data.topics) : pending(health)}<//>
-    <${Stat} label=${link("groups", "Groups")} detail="Of all types">${count(groups)}<//>
+    <${Stat} label=${link("groups", "Groups")} detail="Consumer, share and streams">${count(groups)}<//>
     ${connectors && html`<${Stat} label=${link("connect", "Connectors")} detail="Sources and sinks">${count(connectors)}<//>`}
     <${Stat} label="Fullest disk" tone=${disk && diskTone(disk)}
       detail=${disk && `${reports.data?.omissions.length ? "At least " : ""}${bytes(stored)} in all replicas`}>
@@ -136,12 +137,20 @@ function topicColumns(/** @type {Api.TopicRow[]} */ topics) {
   ];
 }
 
-const NO_TOPICS = html`<${Empty} icon="topic" title="No topics yet" level="3">
-  <p>Create one on the page <a href=${href(["topics"], { dialog: "create" })}>Topics</a>, or write a first record:</p>
-  <${Command} text="echo hello | ottla produce greetings" />
-<//>`;
+/** The command line connects to this address unless it has the option `-b`. */
+const DEFAULT_ADDRESS = "localhost:9092";
 
-function BusiestTopics() {
+/** @param {{listener?: Api.ClientListener}} props */
+function NoTopics({ listener }) {
+  const address = listener?.bootstrap_servers[0] ?? DEFAULT_ADDRESS;
+  return html`<${Empty} icon="topic" title="No topics yet" level="3">
+    <p>Create one on the page <a href=${href(["topics"], { dialog: "create" })}>Topics</a>, or write a first record:</p>
+    <${Command} text="echo hello | ottla produce greetings${address === DEFAULT_ADDRESS ? "" : ` -b ${address}`}" />
+  <//>`;
+}
+
+/** @param {{empty: Children}} props */
+function BusiestTopics({ empty }) {
   const busiest = useApi("topics", { ...BUSIEST_TOPICS, limit: 8 }, POLL);
   // Topics with a leader on Apache Kafka have no rate, and would rank below the idle ones.
   const lacksRates = busiest.data?.omissions.some((omission) => omission.code === "unsupported");
@@ -154,7 +163,7 @@ function BusiestTopics() {
     ${
       data
         ? html`<${Table} caption=${title} columns=${topicColumns(data.items)} rows=${data.items}
-          rowKey=${({ name }) => name} empty=${NO_TOPICS} />`
+          rowKey=${({ name }) => name} empty=${empty} />`
         : placeholder
     }
   <//>`;
@@ -176,11 +185,25 @@ export default function Overview() {
   ];
   const problems = sources.flatMap(({ problems }) => problems);
   const tone = problems.some((problem) => problem.tone === "bad") ? "bad" : "warn";
+  const listeners = useListeners();
+  const address = listeners[0]?.bootstrap_servers[0];
+  const connection = address && html`<${Connection} listeners=${listeners} />`;
+  const noTopics = html`<${NoTopics} listener=${listeners[0]} />`;
   return html`
     <${PageHeader} title="Overview"
-      status=${problems.length > 0 && html`<${Badge} tone=${tone}>${plural(problems.length, "problem")}<//>`} />
+      status=${problems.length > 0 && html`<${Badge} tone=${tone}>${plural(problems.length, "problem")}<//>`}>
+      ${
+        address &&
+        html`<span class="soft">Bootstrap server</span><code>${address}</code>
+          <${CopyButton} text=${address} label="Copy the address" />`
+      }
+    <//>
     <${Findings} sources=${sources} problems=${problems} />
     <${Figures} health=${health} reports=${reports} groups=${groups} connectors=${hasConnect && connectors} />
-    <${History} title="Traffic" charts=${[CHARTS.throughput, CHARTS.produce]} />
-    <${BusiestTopics} />`;
+    ${
+      health.data?.topics === 0
+        ? html`${connection}<${Section} title="Topics"><div class="table">${noTopics}</div><//>`
+        : html`<${History} title="Traffic" charts=${[CHARTS.throughput, CHARTS.produce]} />
+          <${BusiestTopics} empty=${noTopics} />${connection}`
+    }`;
 }

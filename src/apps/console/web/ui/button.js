@@ -58,11 +58,11 @@ export function CopyButton({ text, label = "Copy", icon = "copy" }) {
 }
 
 /**
- * A shell command with a button that copies it.
- * @param {{text: string}} props
+ * A shell command or a configuration, with a button that copies it.
+ * @param {{text: string, label?: string}} props
  */
-export const Command = ({ text }) =>
-  html`<div class="command"><code>${text}</code><${CopyButton} text=${text} label="Copy the command" /></div>`;
+export const Command = ({ text, label = "Copy the command" }) =>
+  html`<div class="command"><code>${text}</code><${CopyButton} text=${text} label=${label} /></div>`;
 
 /**
  * A choice between a few options that are all visible. An option with an icon shows only the icon.

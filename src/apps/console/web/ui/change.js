@@ -4,6 +4,7 @@ import { post } from "../lib/api.js";
 import { reloadAll } from "../lib/hooks.js";
 import { html, useEffect, useLayoutEffect, useRef, useState } from "../lib/preact.js";
 import { Button, Command } from "./button.js";
+import { ClusterName } from "./cluster-name.js";
 import { closeAction, Dialog } from "./dialog.js";
 import { Notice } from "./feedback.js";
 import { Field } from "./form.js";
@@ -152,7 +153,7 @@ export function ChangeDialog({
   const isPending = draft !== "" && !isCurrent;
   return html`<${Dialog} label=${title} onClose=${onClose}>
     <form ref=${form} onInput=${read} onSubmit=${apply}>
-      <h2>${title}</h2>
+      <div class="sheet-title"><h2>${title}</h2><${ClusterName} /></div>
       <div class="sheet-body">
         ${children && html`<div class="fields">${children}</div>`}
         <section class="preview" aria-label="Preview" aria-busy=${isPending}>

@@ -3,6 +3,7 @@
 import { compact, timeParts, zoneName } from "../lib/format.js";
 import { html, stylesheet, useEffect, useRef, useState } from "../lib/preact.js";
 import { theme, zone } from "../lib/store.js";
+import { Loading } from "./feedback.js";
 import { Unknown } from "./value.js";
 
 /**
@@ -12,6 +13,7 @@ import { Unknown } from "./value.js";
  * @property {{label: string, values: (number | null)[]}[]} series At most 6. A null value interrupts the line.
  * @property {(value: number) => string} [format] For the axis and the legend.
  * @property {{timeMs: Numeric, label: string}[]} [marks] Events, such as rebalances.
+ * @property {boolean} [isLoading]
  * @property {(fromMs: string, toMs: string) => void} [onRange] Receives the range that the user has dragged over.
  */
 
@@ -22,6 +24,10 @@ const CHARACTER_PX = 6.5;
 const RIGHT_PADDING_PX = 4;
 /** Distances between the labels of the time axis. Those of uPlot lack 2 minutes, which leaves young charts with one label. */
 const TIME_STEPS_MS = [10, 30, 60, 120, 300, 600, 900, 1800, 3600, 7200, 10800, 21600, 43200].map((s) => s * 1000);
+/** Distances between the labels of an axis of bytes, which are round in binary units. */
+const BYTE_STEPS = [0, 1, 2, 3, 4, 5].flatMap((unit) =>
+  [1, 2, 5, 10, 20, 50, 128, 256, 512].map((n) => n * 1024 ** unit),
+);
 const darkScheme = matchMedia("(prefers-color-scheme: dark)");
 
 /** @type {Promise<Window["uPlot"]> | undefined} */
@@ -135,6 +141,7 @@ function plotOptions(uPlot, element, latest, onCursor) {
       {
         ...axis,
         space: 34,
+        ...(latest.current.format(1024).includes("KiB") && { incrs: BYTE_STEPS }),
         size: (_, labels) => 12 + CHARACTER_PX * Math.max(3, ...(labels ?? []).map((label) => label.length)),
         grid: { stroke: colour(element, "line"), width: 1 },
         values: valueLabels,
@@ -161,7 +168,7 @@ function plotOptions(uPlot, element, latest, onCursor) {
  * The legend shows the newest values, or those under the pointer. The arrow keys also move through the values.
  * @param {ChartProps} props
  */
-export function TimeChart({ title, timesMs, series, format = compact, marks = [], onRange }) {
+export function TimeChart({ title, timesMs, series, format = compact, marks = [], isLoading, onRange }) {
   const element = useRef(/** @type {HTMLElement | null} */ (null));
   const [plot, setPlot] = useState(/** @type {Plot | null} */ (null));
   const [cursor, setCursor] = useState(/** @type {number | null} */ (null));
@@ -208,15 +215,15 @@ export function TimeChart({ title, timesMs, series, format = compact, marks = []
     plot?.setCursor({ left: plot.valToPos(Number(timesMs[next]), "x"), top: 0 });
     setCursor(next);
   };
-  return html`<figure class="chart card">
+  return html`<figure class="chart card" aria-busy=${isLoading}>
     <figcaption><strong>${title}</strong><small>${when}</small></figcaption>
     <div class="chart-plot" ref=${element} role="slider" tabindex="0" aria-label=${title} aria-valuemin="0"
       aria-valuemax=${Math.max(0, last)} aria-valuenow=${Math.max(0, index)} onKeyDown=${keydown}
       aria-valuetext=${[when, ...series.map((one) => `${one.label} ${text(one) ?? "unknown"}`)].join(", ")} />
     ${
       (last < 0 || hasFailed) &&
-      html`<p class="chart-empty">
-      ${hasFailed ? "Failed to load the chart." : "No samples yet."}</p>`
+      html`<div class="chart-empty">
+      ${hasFailed ? "Failed to load the chart." : isLoading ? html`<${Loading} lines=${3} />` : "No samples yet."}</div>`
     }
     <ul class="legend">
       ${series.map(

@@ -18,6 +18,7 @@ import { Section } from "./page.js";
  */
 
 const REFRESH_MS = 10_000;
+const STEPS_MIN = 7;
 const RANGES = [
   { value: "hour", label: "1 h" },
   { value: "day", label: "24 h" },
@@ -39,6 +40,18 @@ function lines(series, metrics) {
     const parts = [hasLabels && metrics[metric], hasBrokers && `Broker ${broker}`, directory];
     return { label: parts.filter(Boolean).join(" · ") || metrics[metric] || metric, values };
   });
+}
+
+/**
+ * Omits the time before the first value of a chart, so that a young series is not a dot at the right edge.
+ * @param {Api.History["times_ms"]} timesMs
+ * @param {ReturnType<typeof lines>} series
+ */
+function fromFirstValue(timesMs, series) {
+  const first = timesMs.findIndex((_, step) => series.some(({ values }) => values[step] != null));
+  if (first < 0) return { timesMs: [], series: [] };
+  const start = Math.max(0, Math.min(first, timesMs.length - STEPS_MIN));
+  return { timesMs: timesMs.slice(start), series: series.map((one) => ({ ...one, values: one.values.slice(start) })) };
 }
 
 function events(
@@ -70,10 +83,11 @@ export function History({ charts, title = "History", subject, broker, hidesOmiss
   const history = data ?? { series: [], times_ms: [] };
   const ranges = html`<${Segmented} label="Time range" options=${RANGES} value=${range}
     onChange=${(value) => setQuery({ range: value === "day" ? value : null })} />`;
-  const drawn = charts.map(
-    ({ title, metrics, format, marks = {} }) => html`<${TimeChart} key=${title} title=${title} format=${format}
-      timesMs=${history.times_ms} series=${lines(history.series, metrics)} marks=${events(history, marks)} />`,
-  );
+  const drawn = charts.map(({ title, metrics, format, marks = {} }) => {
+    const { timesMs, series } = fromFirstValue(history.times_ms, lines(history.series, metrics));
+    return html`<${TimeChart} key=${title} title=${title} format=${format} isLoading=${!data}
+      timesMs=${timesMs} series=${series} marks=${events(history, marks)} />`;
+  });
   const isAbsent = error && !data;
   return html`<${Section} title=${title} actions=${!isAbsent && ranges}>
     ${error && html`<${Notice} tone=${error.code === "forbidden" ? "info" : "warn"}>${error.message}<//>`}

@@ -7,6 +7,7 @@ import { session, useSession } from "../lib/session.js";
 import { theme, zone } from "../lib/store.js";
 import { screens } from "../registry.js";
 import { Button, Segmented } from "./button.js";
+import { ClusterName } from "./cluster-name.js";
 import { Dialog } from "./dialog.js";
 import { Icon } from "./icon.js";
 import { Palette } from "./palette.js";
@@ -64,6 +65,7 @@ function Sidebar({ entries, onSearch, onClose }) {
     <div class="row spread">
       <${Brand} />${onClose && html`<${Button} kind="quiet" icon="close" label="Close the menu" onClick=${onClose} />`}
     </div>
+    <${ClusterName} />
     ${
       node.is_broker &&
       html`<button class="search-button" aria-keyshortcuts="Control+K Meta+K" onClick=${onSearch}>
@@ -81,7 +83,7 @@ function Sidebar({ entries, onSearch, onClose }) {
       <${Segmented} label="Time zone" options=${ZONES} value=${zone.use()} onChange=${zone.set} />
     </div>
     <${Account} />
-    <p class="node-version" title=${node.cluster_id && `Cluster ${node.cluster_id}`}>Node ${node.id} · Ottla ${node.version}</p>
+    <p class="node-version">Node ${node.id} · Ottla ${node.version}</p>
   </div>`;
 }
 
@@ -106,7 +108,7 @@ export function Shell({ children }) {
       <button class="button skip" onClick=${() => document.querySelector("main")?.focus()}>Skip to content</button>
       <div class="topbar">
         <${Button} kind="quiet" icon="menu" label="Menu" aria-haspopup="dialog" onClick=${() => setOverlay("menu")} />
-        <${Brand} />
+        <${Brand} /><${ClusterName} />
         ${isBroker && html`<${Button} kind="quiet" icon="search" label="Search" onClick=${search} />`}
       </div>
       <${Sidebar} entries=${entries} onSearch=${search} />

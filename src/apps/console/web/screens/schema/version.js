@@ -67,5 +67,6 @@ export const NoRegistry = () =>
   html`<div class="table"><${Empty} icon="schema" title="No schema registry is configured">
     <p>With a registry, the console shows schemas and decodes Avro, Protobuf and JSON Schema records. Add its URL
       to <code>server.properties</code> and restart this node.</p>
-    <${Command} text="ottla.console.schema.registry.url=http://localhost:8081" />
+    <${Command} text="ottla.console.schema.registry.url=http://localhost:8081" label="Copy the setting" />
+    <p class="section">Any registry with the API of Confluent Schema Registry works, such as Karapace or Apicurio Registry.</p>
   <//></div>`;

@@ -1,0 +1,68 @@
+/** The bootstrap servers of each listener, as a client configuration to copy. */
+
+import { useApi } from "../../lib/hooks.js";
+import { html } from "../../lib/preact.js";
+import { setQuery, useRoute } from "../../lib/route.js";
+import { Command, Segmented } from "../../ui/button.js";
+import { Section } from "../../ui/page.js";
+
+const CLIENTS = [
+  { value: "java", label: "Java" },
+  { value: "librdkafka", label: "librdkafka" },
+];
+const SECURITY = "org.apache.kafka.common.security";
+
+/** Returns the listeners for clients. An address without a host gets the host of this page. */
+export const useListeners = () =>
+  (useApi("node").data?.listeners ?? []).map((listener) => ({
+    ...listener,
+    bootstrap_servers: listener.bootstrap_servers.map((address) => address.replace(/^:/, `${location.hostname}:`)),
+  }));
+
+/** @type {(mechanism: string, isJava: boolean) => string[]} */
+function credentials(mechanism, isJava) {
+  if (mechanism === "GSSAPI") return ["# Add the Kerberos service name, principal and keytab."];
+  if (mechanism === "OAUTHBEARER") return ["# Add the token endpoint, client id and secret of your identity provider."];
+  if (!isJava) return ["sasl.username=USER", "sasl.password=PASSWORD"];
+  const module = mechanism === "PLAIN" ? "plain.PlainLoginModule" : "scram.ScramLoginModule";
+  return [`sasl.jaas.config=${SECURITY}.${module} required username="USER" password="PASSWORD";`];
+}
+
+/** @type {(listener: Api.ClientListener, mechanism: string | undefined, isJava: boolean) => string} */
+function configuration({ bootstrap_servers: servers, security_protocol: protocol }, mechanism, isJava) {
+  const lines = [`bootstrap.servers=${servers.join()}`, `security.protocol=${protocol}`];
+  if (mechanism) lines.push(`sasl.mechanism=${mechanism}`, ...credentials(mechanism, isJava));
+  if (protocol.endsWith("SSL")) {
+    lines.push(
+      ...(isJava ? ["ssl.truststore.type=PEM", "ssl.truststore.location=CA_FILE"] : ["ssl.ca.location=CA_FILE"]),
+    );
+  }
+  if (protocol === "SSL") lines.push("# Add the client's certificate and key if the listener requires them.");
+  return lines.join("\n");
+}
+
+/** @param {{listeners: Api.ClientListener[]}} props At least one listener. */
+export function Connection({ listeners }) {
+  const { query } = useRoute();
+  const listener = listeners.find(({ name }) => name === query.listener) ?? listeners[0];
+  const mechanisms = listener.sasl_mechanisms;
+  const mechanism = mechanisms.find((name) => name === query.mechanism) ?? mechanisms[0];
+  const client = query.client === "librdkafka" ? "librdkafka" : "java";
+  /** @type {(label: string, values: string[], current: string) => Children} */
+  const choice = (label, values, current) =>
+    values.length > 1 &&
+    html`<${Segmented} label=${label} options=${values.map((value) => ({ value, label: value }))} value=${current}
+      onChange=${(value) => setQuery({ [label.toLowerCase()]: value })} />`;
+  const names = listeners.map(({ name }) => name);
+  const isSecured = listener.security_protocol !== "PLAINTEXT";
+  const text = configuration(listener, mechanism, client === "java");
+  const placeholders = text.match(/(?<=[="])(USER|PASSWORD|CA_FILE)\b/g);
+  const choices = html`<div class="row wrapping">
+    ${isSecured && html`<${Segmented} label="Client" options=${CLIENTS} value=${client} onChange=${(client) => setQuery({ client })} />`}
+    ${choice("Mechanism", mechanisms, mechanism)}${choice("Listener", names, listener.name)}
+  </div>`;
+  return html`<${Section} title="Connect a client" actions=${choices}
+    description=${placeholders ? `Replace ${new Intl.ListFormat("en").format(placeholders)}.` : "Add these settings to a Kafka client."}>
+    <${Command} text=${text} label="Copy the configuration" />
+  <//>`;
+}
