@@ -11,6 +11,8 @@ use std::fs;
 use std::path::{Path, PathBuf};
 use std::process::Command;
 
+use regex::Regex;
+
 /// Maximum length of a function, including signature and braces.
 const FUNCTION_LINES_MAX: usize = 70;
 /// Maximum length of a source file.
@@ -54,19 +56,19 @@ fn sources() -> Vec<Source> {
     let root = Path::new(env!("CARGO_MANIFEST_DIR"));
     let mut paths = Vec::new();
     for folder in ["src", "tests", "benches"] {
-        collect(&root.join(folder), &mut paths);
+        collect(&root.join(folder), "rs", &mut paths);
     }
     paths.sort();
     paths.into_iter().map(|path| read(root, path)).collect()
 }
 
-fn collect(folder: &Path, into: &mut Vec<PathBuf>) {
+fn collect(folder: &Path, extension: &str, into: &mut Vec<PathBuf>) {
     let Ok(entries) = fs::read_dir(folder) else { return };
     for entry in entries.flatten() {
         let path = entry.path();
         if path.is_dir() {
-            collect(&path, into);
-        } else if path.extension().is_some_and(|e| e == "rs") {
+            collect(&path, extension, into);
+        } else if path.extension().is_some_and(|e| e == extension) {
             into.push(path);
         }
     }
@@ -313,6 +315,70 @@ fn comments_use_plain_english() {
         }
     }
     report("Name the component: client, broker, thread, request.", &offences);
+}
+
+/// Words that users must not see, and their replacements. The JSON fields `verdict` and `driver` keep their names.
+const RETIRED_WORDS: &[(&str, &str)] = &[
+    ("verdicts?", "status"),
+    ("driver", "the broker that runs the balancer"),
+    ("denials?", "refusal, or Deny ACL"),
+    ("too slow", "falling behind"),
+    ("of all types", "the names of the types"),
+    (
+        "spread partitions|rebalance the (brokers|cluster|partitions)",
+        "balance",
+    ),
+    ("[0-9]*[kmgt]b", "KiB, MiB, GiB or TiB"),
+];
+
+#[test]
+fn users_see_one_vocabulary() {
+    let regex = |pattern: &str| Regex::new(pattern).expect("a valid pattern");
+    let texts = regex(r#""[^"]*"|<p>[^<]*"#);
+    // Names in code: quoted by the documentation, inserted into a text, or a string of one lower-case word.
+    let names = regex(r#"`[\w.]+`|\{[^}]*\}|^"[a-z_]+"$"#);
+    let retired = RETIRED_WORDS
+        .iter()
+        .map(|(words, better)| (regex(&format!(r"(?i)\b({words})\b")), better));
+    let retired = Vec::from_iter(retired);
+    let root = Path::new(env!("CARGO_MANIFEST_DIR"));
+    let mut paths = vec![root.join("README.md"), root.join("docs/status.md")];
+    for (folder, extension) in [
+        ("docs/using", "md"),
+        ("docs/operating", "md"),
+        ("src/apps/console/web", "js"),
+        ("src/apps/console/api", "rs"),
+        ("src/apps/commands", "rs"),
+        ("src/client/operations", "rs"),
+    ] {
+        collect(&root.join(folder), extension, &mut paths);
+    }
+    let sources = paths.into_iter().map(|path| read(root, path));
+    let mut offences = Vec::new();
+    // Decimal units remain valid as input.
+    for source in
+        sources.filter(|source| !source.name.contains("/vendor/") && !source.name.ends_with("/units.rs"))
+    {
+        for (number, line) in source.production() {
+            let shown = if source.name.ends_with(".md") {
+                vec![line]
+            } else {
+                texts.find_iter(line).map(|text| text.as_str()).collect()
+            };
+            for text in shown.into_iter().map(|text| names.replace_all(text, "")) {
+                let found = retired
+                    .iter()
+                    .filter_map(|(words, better)| Some((words.find(&text)?.as_str(), better)));
+                offences.extend(
+                    found.map(|(word, better)| format!("{}:{number}: {word}; use {better}", source.name)),
+                );
+            }
+        }
+    }
+    report(
+        "The console, the commands and the guides use the same words.",
+        &offences,
+    );
 }
 
 #[test]

@@ -71,8 +71,8 @@ def test_fill_pause_and_stop(shop):
     expect(admin.main).to_contain_text("Above the tolerance of 5%")
     shop.look("idle")
 
-    admin.click(admin.button("Rebalance"))
-    shop.apply("rebalance", "Start", "broker 4", "0 replicas", "ottla balance run")
+    admin.click(admin.button("Balance now"))
+    shop.apply("balance", "Start", "broker 4", "0 replicas", "ottla balance run")
     assert admin.steps <= 2
     shop.expect_state("Moving")
     expect(admin.main.get_by_role("table", name="Running moves")).to_contain_text("orders-")
@@ -86,7 +86,7 @@ def test_fill_pause_and_stop(shop):
     expect(admin.main.get_by_role("table", name="Running moves")).to_have_count(0)
 
     shop.ottla("config", "unset", "broker/4", RATE)
-    admin.button("Rebalance").click()
+    admin.button("Balance now").click()
     admin.choose(admin.dialog.get_by_label("Goal"), "Fill selected brokers")
     admin.dialog.get_by_label("Brokers", exact=True).fill("4")
     admin.dialog.get_by_label("Maximum rate").fill("100MB")
@@ -140,18 +140,19 @@ def test_maintenance_decommission_and_replication_factor(shop):
     shop.look("directories")
 
     admin.open(route("topics", "carts", "partitions"))
+    admin.button("Actions").click()
     admin.button("Change the replication factor").click()
     admin.dialog.get_by_label("Replication factor", exact=True).fill("3")
     admin.apply("Apply", "ottla topic alter carts --replication-factor=3")
     expect(admin.page.locator("h1")).to_have_text("Balance")
     admin.open(route("topics", "carts", "partitions"))
-    expect(admin.main).to_contain_text("3 replicas each", timeout=120_000)
+    expect(admin.main).to_contain_text("Replication factor3", timeout=120_000)
 
 
 def large_status():
     """Returns the status of 200 brokers with 50,000 moves, of which some are blocked."""
     load = lambda replicas: {"replicas": replicas, "leaders": replicas // 3, "size_bytes": replicas * 1_100_000_000, "written_bytes_per_s": replicas * 9000,
-                             "deviation_percent": replicas / 30 - 100}
+                             "deviation_percent": replicas / 30 - 100, "deviation_of": "replicas"}
     brokers = [{"broker": n, "rack": f"eu-west-1{'abc'[n % 3]}", "state": {7: "draining", 9: "fenced"}.get(n, "active"),
                 "before": load(0 if n > 195 else 3000 + n), "after": load(0 if n == 7 else 3020)} for n in range(1, 201)]
     moves = [{"topic": "payments.settlement.events.v2", "partition": n, "from": [1, 2, 7], "to": [1, 2, 196 + n % 5], "cause": "drain", "dirs": [],
@@ -178,6 +179,7 @@ def test_large_stuck_and_unavailable(shop):
     expect(admin.main).to_contain_text("The first 500 of 50,000")
     brokers = admin.main.get_by_role("table", name="Load of the brokers")
     expect(brokers.get_by_role("rowheader").first).to_have_text("Broker 196")
+    expect(brokers.get_by_role("row").nth(1)).to_contain_text("−100% replicas")
     shop.look("large")
     admin.main.get_by_label("Filter brokers").fill("fenced")
     expect(brokers.get_by_role("rowheader")).to_have_text(["Broker 9"])

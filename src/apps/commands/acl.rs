@@ -57,7 +57,7 @@ pub enum Verb {
     /// Show whether the ACLs allow a user to do something, and which of them decide. Exits with 1 unless one allows it.
     #[command(after_help = EXAMPLES)]
     Check(Check),
-    /// Remove permissions and denials.
+    /// Remove ACLs that allow or deny operations.
     #[command(visible_aliases = ["delete", "rm"], after_help = EXAMPLES)]
     Remove {
         #[command(flatten)]

@@ -58,8 +58,8 @@ pub use confirm::prompt;
 use connection::Noun;
 pub use connection::{Connection, block_on, with_default_port};
 pub use error::{CommandError, fail_if_any};
-pub use log_dirs::size;
 pub use names::{NameKind, names};
+pub use ottla_client_operations::sizes::size;
 pub use output::{Output, Table};
 pub use record_format::format_timestamp;
 

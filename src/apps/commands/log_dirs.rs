@@ -3,12 +3,11 @@
 use clap::Args;
 use ottla_client_operations::groups::duration_text;
 use ottla_client_operations::log_dirs::{add_forecasts, by_topic, usage};
+use ottla_client_operations::sizes::size;
 
 use super::connection::block_on;
 use super::output::Output;
 use super::{CommandError, Connection};
-
-const UNITS: &[&str] = &["KiB", "MiB", "GiB", "TiB", "PiB"];
 
 #[derive(Args)]
 #[command(after_help = "\
@@ -78,36 +77,5 @@ impl LogDirs {
                     })
             })
         })
-    }
-}
-
-/// Formats a number of bytes with a binary unit.
-pub fn size(bytes: i64) -> String {
-    let mut value = bytes as f64;
-    let mut unit = "B";
-    for next in UNITS {
-        if value < 1024.0 {
-            break;
-        }
-        value /= 1024.0;
-        unit = next;
-    }
-    let digits = if unit == "B" || value >= 100.0 { 0 } else { 1 };
-    format!("{value:.digits$} {unit}")
-}
-
-pub(super) fn bytes_text(bytes: u64) -> String {
-    size(i64::try_from(bytes).unwrap_or(i64::MAX))
-}
-
-#[cfg(test)]
-mod tests {
-    use super::size;
-
-    #[test]
-    fn sizes_have_a_unit() {
-        assert_eq!(size(1000), "1000 B");
-        assert_eq!(size(1536), "1.5 KiB");
-        assert_eq!(size(300 << 30), "300 GiB");
     }
 }

@@ -26,7 +26,7 @@ Examples:
   ottla reassign plan orders --to 1,2,3 > plan.json
   ottla reassign plan --to 1,2,4 > plan.json          all topics; empties broker 3
   ottla reassign plan orders --replication-factor 3 > plan.json
-  ottla reassign apply plan.json --throttle 50MB
+  ottla reassign apply plan.json --throttle 50MiB
   ottla reassign status
   ottla reassign cancel orders
 
@@ -68,7 +68,7 @@ pub struct Apply {
     /// The plan, or - for standard input.
     #[arg(value_name = "FILE")]
     plan: PathBuf,
-    /// Maximum rate of the copies for each broker, such as 50MB. The command waits for the moves. An Ottla broker then
+    /// Maximum rate of the copies for each broker, such as 50MiB. The command waits for the moves. An Ottla broker then
     /// removes the throttles. In a cluster without one, this command does; run it again after an interruption.
     #[arg(long, alias = "rate", value_name = "BYTES_PER_SECOND", value_parser = balance::rate)]
     throttle: Option<u64>,

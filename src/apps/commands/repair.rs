@@ -5,10 +5,10 @@ use ottla_client::Client;
 use ottla_client::repairs::{DamageState, Offsets};
 use ottla_client_operations::groups::duration_text;
 use ottla_client_operations::repairs::{self, DamageReport, DamageRow, Selection, Unchecked};
+use ottla_client_operations::sizes::bytes_text;
 
 use super::connection::block_on;
 use super::error::{fail_if_any, permission};
-use super::log_dirs::bytes_text;
 use super::output::{Output, Table, count};
 use super::{CommandError, Confirm, Connection};
 

@@ -8,10 +8,10 @@ use clap::Args;
 use ottla_client::Client;
 use ottla_client_operations::repairs::{self, ScrubReport, Selection};
 use ottla_client_operations::replica_comparison::{self, Comparison, DifferenceKind};
+use ottla_client_operations::sizes::bytes_text;
 
 use super::connection::block_on;
 use super::error::{fail_if_any, permission};
-use super::log_dirs::bytes_text;
 use super::output::{Output, Table, count, ids};
 use super::repair::{offsets_text, report_unchecked};
 use super::{CommandError, Connection};

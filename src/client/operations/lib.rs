@@ -23,6 +23,7 @@ pub mod records;
 pub mod repairs;
 pub mod replica_comparison;
 pub mod seek;
+pub mod sizes;
 pub mod tiering;
 pub mod transactions;
 

@@ -158,7 +158,6 @@ pub struct Load {
     /// Largest deviation of these figures from the broker's share, with its sign. Negligible differences count as 0.
     pub deviation_percent: f64,
     /// The figure that has this deviation, such as `leaders`.
-    #[serde(skip)]
     pub deviation_of: Option<&'static str>,
 }
 

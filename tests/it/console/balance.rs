@@ -117,7 +117,7 @@ fn a_broker_is_filled_and_another_one_is_removed() {
 
     apply(&mut cluster.page, "pause-balancer", &json!({"is_paused": true}));
     let fill = json!({"scope": {"fill": [4]}, "rate_bytes_per_s": "1000000"});
-    let preview = apply(&mut cluster.page, "rebalance", &fill);
+    let preview = apply(&mut cluster.page, "balance", &fill);
     assert_eq!(preview["command"], "ottla balance run --to=4 --rate=1000000");
     assert!(
         preview["consequences"].to_string().contains("is paused"),
@@ -191,11 +191,11 @@ fn impossible_requests_change_nothing() {
             "404 not_found",
             "no decommission of broker 4",
         ),
-        ("rebalance", fill(&[]), invalid, "at least one broker"),
-        ("rebalance", fill(&[2; 4]), invalid, "only once"),
-        ("rebalance", fill(&[9]), invalid, "Running brokers: 2, 3, 4"),
+        ("balance", fill(&[]), invalid, "at least one broker"),
+        ("balance", fill(&[2; 4]), invalid, "only once"),
+        ("balance", fill(&[9]), invalid, "Running brokers: 2, 3, 4"),
         (
-            "rebalance",
+            "balance",
             json!({"scope": "all", "rate_bytes_per_s": "0"}),
             invalid,
             "at least 1",

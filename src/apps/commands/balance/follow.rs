@@ -28,7 +28,7 @@ const OUTAGE_MAX: Duration = Duration::from_secs(300);
 /// Options of commands that start moves.
 #[derive(Args, Clone, Copy)]
 pub struct MoveOptions {
-    /// Maximum rate of the copies for each broker, such as 100MB. The rate is an average: a copy starts with one fetch of up
+    /// Maximum rate of the copies for each broker, such as 100MiB. The rate is an average: a copy starts with one fetch of up
     /// to 1 MiB. Default: ottla.balancer.rate, or 50MiB.
     #[arg(long, alias = "throttle", value_name = "BYTES_PER_SECOND", value_parser = rate)]
     rate: Option<u64>,

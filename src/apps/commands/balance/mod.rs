@@ -28,7 +28,7 @@ pub const EXAMPLES: &str = "\
 Examples:
   ottla balance plan                        what 'run' would move
   ottla balance run                         even out the brokers, for example after adding one
-  ottla balance run --to 7,8 --rate 100MB   move replicas only to these brokers
+  ottla balance run --to 7,8 --rate 100MiB  move replicas only to these brokers
   ottla balance status --watch
   ottla balance enable                      from now on, fill new brokers and replace dead ones
 
@@ -58,7 +58,7 @@ wait for auto.leader.rebalance.enable or 'ottla balance run --leaders-only'.")]
         #[command(flatten)]
         confirm: Confirm,
     },
-    /// Show the load of each broker, the moves, and why work is blocked.
+    /// Show the load of each broker, the moves, and why work is blocked. This is the default.
     #[command(after_help = view::COLUMNS)]
     Status {
         /// Show a progress bar until the balancer is idle.
@@ -270,7 +270,7 @@ async fn automate(
     if is_enabled && observation.driver().is_none() {
         let why = observation.why_no_driver();
         return Err(CommandError::Failed(format!(
-            "automatic balancing needs an Ottla broker as the driver, but {why}. To balance once, use: ottla balance run"
+            "automatic balancing needs an Ottla broker that executes the moves, but {why}. To balance once, use: ottla balance run"
         )));
     }
     let mut enabled: BTreeSet<Automation> = observation.cluster.settings.auto.clone();

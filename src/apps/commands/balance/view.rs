@@ -8,10 +8,10 @@ use ottla_client::partitions::reassignment_plan::Assignment;
 use ottla_client_operations::balancer::{
     BrokerBalance, Load, Observation, Plan, Progress, RunningMove, describe_blocked,
 };
+use ottla_client_operations::sizes::size;
 use serde::Serialize;
 
 use super::duration;
-use crate::log_dirs::size;
 use crate::output::{Table, count, ids, or_dash};
 
 /// Number of running moves that the status lists.
@@ -175,7 +175,7 @@ pub fn status(progress: &Progress) -> Vec<String> {
         format!("State      {state}"),
         format!("Requests   {}", list(join(&progress.requests, "; "))),
         format!("Automatic  {}", list(join(&progress.automation, ", "))),
-        format!("Driver     {driver}"),
+        format!("Runs on    {driver}"),
         String::new(),
     ];
     let throttle =

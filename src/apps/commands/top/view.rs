@@ -5,9 +5,9 @@ use std::collections::BTreeMap;
 
 use ottla_client::{GroupState, terminal};
 use ottla_client_operations::measurement::Measurement;
+use ottla_client_operations::sizes::size;
 use serde::Serialize;
 
-use super::super::log_dirs::size;
 use super::super::output::{Table, count, or_dash};
 use super::screen::fit;
 

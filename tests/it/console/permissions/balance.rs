@@ -125,7 +125,7 @@ fn whole_cluster(user: &mut User) {
     }
 
     let request = observe && may_write_directives(user);
-    compare_invalid(user, "rebalance", &json!({"scope": {"fill": [99]}}), request);
+    compare_invalid(user, "balance", &json!({"scope": {"fill": [99]}}), request);
     for name in ["decommission", "cancel-decommission"] {
         compare_invalid(user, name, &json!({"broker": 99}), request);
     }

@@ -57,6 +57,7 @@ fn compare_reads(user: &mut User) {
     let found = own_item(user, "search?q=-old");
     user.compare("search", !found.is_null(), describe);
     let node = user.page.get("node").json();
+    assert_eq!(node["listeners"][0].is_null(), node["quorum"].is_null());
     user.compare("node", !node["quorum"].is_null(), cluster);
     user.compare_get(&format!("topic?topic={topic}"), describe);
     user.compare_get(&format!("topic/settings?topic={topic}"), configs);

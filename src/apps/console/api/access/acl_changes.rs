@@ -347,7 +347,7 @@ impl Effect {
                 (Permission::Allow, Decision::DeniedByAcl) => {
                     let denials = join(self.after.explain(&question).acls.iter().map(describe), "; ");
                     return Some(format!(
-                        "A denial takes precedence until it is deleted: {denials}."
+                        "A Deny ACL takes precedence until it is deleted: {denials}."
                     ));
                 }
                 (_, Decision::SuperUser) => {

@@ -144,17 +144,6 @@ pub fn broker_directives(call: &Call) -> BTreeMap<i32, BrokerDirectives> {
     all
 }
 
-/// Formats a size in decimal units, like the page.
-fn size_text(bytes: u64) -> String {
-    match bytes as f64 {
-        ..1e3 => format!("{bytes} B"),
-        size @ ..1e6 => format!("{:.0} kB", size / 1e3),
-        size @ ..1e9 => format!("{:.0} MB", size / 1e6),
-        size @ ..1e12 => format!("{:.1} GB", size / 1e9),
-        size => format!("{:.2} TB", size / 1e12),
-    }
-}
-
 /// Keeps the first `max` sentences, and replaces the others by their number.
 fn shortened(mut sentences: Vec<String>, max: usize) -> Vec<String> {
     if sentences.len() > max {

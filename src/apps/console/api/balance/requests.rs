@@ -9,10 +9,11 @@ use ottla_client_operations::balancer::{
     self, Blocked, Cluster, Drain, Goal, Load, Observation, Plan, Request,
 };
 use ottla_client_operations::groups::duration_text;
+use ottla_client_operations::sizes::bytes_text;
 use ottla_config::balancer::Directive;
 use serde::Deserialize;
 
-use super::{OBSERVE, may_control, may_observe, require_driver, shortened, size_text, with_all_topics};
+use super::{OBSERVE, may_control, may_observe, require_driver, shortened, with_all_topics};
 use crate::api::topics::find;
 use crate::error::{Code, Error};
 use crate::json::Long;
@@ -110,7 +111,7 @@ fn explain(blocked: &Blocked) -> String {
 fn load_text(load: &Load) -> String {
     let number = |number| usize::try_from(number).unwrap_or(usize::MAX);
     let (replicas, leaders) = (number(load.replicas), number(load.leaders));
-    let size = size_text(load.size_bytes);
+    let size = bytes_text(load.size_bytes);
     format!(
         "{}, {size}, {}",
         count(replicas, "replica"),
@@ -125,7 +126,7 @@ fn cost(plan: &Plan) -> String {
         0 => format!("Changes {partitions}, and copies no records."),
         bytes => format!(
             "Changes {partitions}, and copies {} in about {} at the maximum rate.",
-            size_text(bytes),
+            bytes_text(bytes),
             duration_text(i64::try_from(plan.duration_ms.max(1000)).unwrap_or(i64::MAX))
         ),
     }
@@ -154,7 +155,7 @@ enum Scope {
 }
 
 impl Change for BalanceCluster {
-    const NAME: &'static str = "rebalance";
+    const NAME: &'static str = "balance";
     const SUMMARY: &'static str = "Even out the replicas and leaders of the brokers";
     const FOLLOWS_TRAFFIC: bool = true;
     type Plan = Planned;
@@ -305,8 +306,7 @@ impl Change for CancelDecommission {
             let why = format!("There is no decommission of {drain}.");
             return Err(Error::new(Code::NotFound, why));
         }
-        let consequence =
-            "It accepts new replicas again. Replicas that have moved do not return until the next rebalance.";
+        let consequence = "It accepts new replicas again. Replicas that have moved do not return until the brokers are balanced.";
         let moves = drain
             .log_dir
             .is_none()

@@ -24,7 +24,7 @@ pub(super) fn route() -> Route {
     let access = Access::<GroupQuery>::requires(Describe, Resource::Group, |query| &query.group)
         .and(Access::filtered_by(DescribeConfigs, Resource::Group))
         .and(survey::figures_access());
-    Route::get("group", "Describe a group with its verdict", access, get)
+    Route::get("group", "Describe a group with its status", access, get)
 }
 
 #[derive(Deserialize)]

@@ -26,12 +26,12 @@ export const percent = (/** @type {number} */ ratio) => `${Math.round(ratio * 10
 /** Approximate quotient, for the length of a bar. It is 0 if `total` is 0. */
 export const ratio = (/** @type {Numeric} */ part, /** @type {Numeric} */ total) => Number(part) / Number(total) || 0;
 
-/** Rounded size in decimal units: "1.24 GB". */
+/** Rounded size in binary units: "1.24 GiB". */
 export function bytes(/** @type {Numeric} */ size) {
-  const units = ["B", "kB", "MB", "GB", "TB", "PB", "EB"];
+  const units = ["B", "KiB", "MiB", "GiB", "TiB", "PiB", "EiB"];
   let [value, unit] = [Number(size), 0];
-  for (; Math.abs(value) >= 999.5 && unit < units.length - 1; unit++) value /= 1000;
-  return `${rounded.format(value)} ${units[unit]}`;
+  for (; Math.abs(value) >= 1023.5 && unit < units.length - 1; unit++) value /= 1024;
+  return `${Math.abs(value) < 100 ? rounded.format(value) : Math.round(value)} ${units[unit]}`;
 }
 
 /** Rounded duration in its largest unit: "7 days", "1.5 hours". */
@@ -90,7 +90,7 @@ const isSize = (/** @type {string} */ name) => name.endsWith(".bytes");
 /** Examples of the units that `parseSetting` accepts for a key. */
 export function settingHint(/** @type {string} */ name) {
   if (isDuration(name)) return "Milliseconds, or with a unit: 30min, 12h, 7d.";
-  if (isSize(name)) return "Bytes, or with a unit: 500MB, 1GiB.";
+  if (isSize(name)) return "Bytes, or with a unit: 500MiB, 1GiB.";
 }
 
 /**
@@ -115,7 +115,5 @@ export function explainSetting(name, value) {
   if (value === null || !(isDuration(name) || isSize(name))) return null;
   if (value === INT64_MAX || (value === "-1" && name.startsWith("retention."))) return "unlimited";
   if (!/^[1-9]\d{3,}$/.test(value)) return null;
-  if (isDuration(name)) return duration(value);
-  const binary = Object.entries(BINARY_UNITS).find(([, unit]) => BigInt(value) % unit === 0n);
-  return binary && BigInt(value) / binary[1] < 1024n ? `${BigInt(value) / binary[1]} ${binary[0]}` : bytes(value);
+  return isDuration(name) ? duration(value) : bytes(value);
 }

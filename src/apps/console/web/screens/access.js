@@ -1,4 +1,4 @@
-/** Access: ACLs, users, the permission check, denials, quotas and delegation tokens. */
+/** Access: ACLs, users, the permission check, refusals, quotas and delegation tokens. */
 
 import { useApi } from "../lib/hooks.js";
 import { html } from "../lib/preact.js";
@@ -10,7 +10,7 @@ import { Badge } from "../ui/value.js";
 const TABS = [
   { id: "acls", label: "ACLs", load: () => import("./access/acls.js") },
   { id: "check", label: "Check", load: () => import("./access/check.js") },
-  { id: "denials", label: "Denials", load: () => import("./access/denials.js") },
+  { id: "refusals", label: "Refusals", load: () => import("./access/refusals.js") },
   { id: "users", label: "Users", load: () => import("./access/users.js") },
   { id: "quotas", label: "Quotas", load: () => import("./access/quotas.js") },
   { id: "tokens", label: "Tokens", load: () => import("./access/tokens.js") },

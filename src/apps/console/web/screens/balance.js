@@ -9,7 +9,7 @@ import { Loaded, Notice } from "../ui/feedback.js";
 import { PageHeader, Stat, Stats } from "../ui/page.js";
 import { Problems } from "../ui/problems.js";
 import { Badge, Doc } from "../ui/value.js";
-import { Automate, KINDS, Pause, Rebalance, Stop } from "./balance/changes.js";
+import { Automate, KINDS, Pause, BalanceNow, Stop } from "./balance/changes.js";
 import { Brokers, Planned, Running } from "./balance/tables.js";
 import { brokerHref } from "./cluster/findings.js";
 import { useCluster } from "./cluster/summary.js";
@@ -56,7 +56,7 @@ function findings(/** @type {Api.Balance} */ { driver, driver_error: error, bloc
     const cause = html`<${Doc} text=${obstacle.message} />${affected(obstacle)}`;
     return { tone, title, cause, ...(links[obstacle.reason] ?? { href: href(["cluster"]), area: "Cluster" }) };
   });
-  const title = driver === null ? "The balancer has no driver" : `The balancer on broker ${driver} fails`;
+  const title = driver === null ? "No broker runs the balancer" : `The balancer on broker ${driver} fails`;
   /** @type {Problem} */
   const failure = { tone: "bad", title, cause: error, ...ofDriver };
   return error ? [failure, ...problems] : problems;
@@ -87,9 +87,9 @@ function Figures({ balance, denied }) {
       ${integer(moves)}<//>
     <${Stat} label="Automation" detail=${enabled || "Nothing moves without a request"} action=${automate}>
       ${automation.length ? "On" : "Off"}<//>
-    <${Stat} label="Driver" tone=${driver === null ? "bad" : undefined}
+    <${Stat} label="Runs on" tone=${driver === null ? "bad" : undefined}
       detail=${driver === null ? "Only commands execute moves" : "Executes the moves"}>
-      ${driver === null ? "None" : `Broker ${driver}`}<//>
+      ${driver === null ? "No broker" : `Broker ${driver}`}<//>
   <//>`;
 }
 
@@ -135,7 +135,7 @@ export default function Balance() {
         html`<${Action} id="stop" icon="stop" text="Stop" denied=${denied}><${Stop} /><//>
           <${Action} id=${isPaused ? "resume" : "pause"} icon=${isPaused ? "play" : "pause"}
             text=${isPaused ? "Resume" : "Pause"} denied=${denied}><${Pause} isPaused=${!isPaused} /><//>
-          <${Action} id="rebalance" kind="primary" icon="balance" text="Rebalance" denied=${denied}><${Rebalance} /><//>`
+          <${Action} id="balance" kind="primary" icon="balance" text="Balance now" denied=${denied}><${BalanceNow} /><//>`
       }
     <//>
     <${Loaded} resource=${resource}>${(balance) => html`<${Content} balance=${balance} denied=${denied} />`}<//>`;

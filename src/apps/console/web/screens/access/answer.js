@@ -10,7 +10,7 @@ const REASONS = {
   super_user: "The user is in super.users.",
   allowed_by_acl: "Allowed by:",
   allowed_without_acl: "The resource has no ACLs, and allow.everyone.if.no.acl.found is true.",
-  denied_by_acl: "A denial takes precedence over all other ACLs:",
+  denied_by_acl: "A Deny ACL takes precedence over all other ACLs:",
   not_allowed: "No ACL allows it.",
 };
 

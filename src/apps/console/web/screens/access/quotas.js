@@ -35,8 +35,8 @@ const perSecond = (/** @type {number} */ value) => `${value}/s`;
 
 /** @type {Record<string, {label: string, hint: string, format: (value: number) => string}>} */
 const LIMITS = {
-  producer_byte_rate: { label: "Produce", hint: "Bytes per second, such as 10MB.", format: byteRate },
-  consumer_byte_rate: { label: "Fetch", hint: "Bytes per second, such as 10MB.", format: byteRate },
+  producer_byte_rate: { label: "Produce", hint: "Bytes per second, such as 10MiB.", format: byteRate },
+  consumer_byte_rate: { label: "Fetch", hint: "Bytes per second, such as 10MiB.", format: byteRate },
   request_percentage: { label: "Request time", hint: "Percent of one thread.", format: (value) => `${value}%` },
   controller_mutation_rate: { label: "Partition changes", hint: "Created or deleted per second.", format: perSecond },
   connection_creation_rate: { label: "Connections", hint: "New connections per second.", format: perSecond },
@@ -135,7 +135,7 @@ const columns = (quotas, reason) => [
 const NoQuotas = () =>
   html`<${Empty} icon="clock" title="No quotas">
     <p>A quota limits the traffic of a user, a client id or an address. Each broker delays the clients that exceed it.</p>
-    <${Command} text="ottla quota set --user alice producer_byte_rate=10MB" />
+    <${Command} text="ottla quota set --user alice producer_byte_rate=10MiB" />
   <//>`;
 
 /** @param {{access: Api.AccessSummary}} props */

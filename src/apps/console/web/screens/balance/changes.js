@@ -40,13 +40,13 @@ function amount(suffix, text, problem) {
 }
 
 const rateOf = (/** @type {Fields} */ { rate = "" }) =>
-  rate.trim() ? amount(".bytes", rate.replace(/\/s\s*$/, ""), "Enter a rate such as 100MB.") : null;
+  rate.trim() ? amount(".bytes", rate.replace(/\/s\s*$/, ""), "Enter a rate such as 100MiB.") : null;
 
 const RateField = () =>
   html`<${Field} label="Maximum rate" name="rate" placeholder="Default"
-    hint="Per broker and second, such as 100MB. It applies until all requests are complete." />`;
+    hint="Per broker and second, such as 100MiB. It applies until all requests are complete." />`;
 
-export function Rebalance() {
+export function BalanceNow() {
   const [scope, setScope] = useState("all");
   const change = (/** @type {Fields} */ fields) => ({
     scope: fields.brokers
@@ -54,7 +54,7 @@ export function Rebalance() {
       : /** @type {"all" | "leaders"} */ (fields.scope),
     rate_bytes_per_s: rateOf(fields),
   });
-  return html`<${ChangeDialog} name="rebalance" title="Rebalance" submit="Start" done="Requested the rebalance."
+  return html`<${ChangeDialog} name="balance" title="Balance the brokers" submit="Start" done="Requested the moves."
     change=${(fields) => (fields.scope === "fill" && !fields.brokers ? null : change(fields))}>
     <${Select} label="Goal" name="scope" options=${SCOPES} onInput=${(event) => setScope(event.currentTarget.value)} />
     ${

@@ -70,9 +70,10 @@ const figure = (label, field, format, options) => ({
  */
 function deviation(broker, tolerance) {
   if (broker.state !== "active") return NONE;
-  const value = broker.before.deviation_percent;
+  const { deviation_percent: value, deviation_of: figure } = broker.before;
+  const [old, next] = [signed(value), signed(broker.after.deviation_percent)];
   return html`<${Bar} ratio=${0.5 + value / 200} mark=${0.5} tone=${Math.round(Math.abs(value)) > tolerance ? "warn" : undefined}>
-    <span class="deviation">${change(broker, "deviation_percent", signed)}</span><//>`;
+    <span class="deviation">${old} ${figure === "clients" ? "client traffic" : figure}${old !== next && ` → ${next}`}</span><//>`;
 }
 
 /** @returns {BrokerColumn[]} */
@@ -121,7 +122,8 @@ export function Brokers({ balance }) {
   const isLong = brokers.length > BROKERS_PER_PAGE;
   const first = isLong ? { sort: "deviation_percent", order: /** @type {const} */ ("desc") } : { sort: "broker" };
   const [list, columns] = [useList({ ...first, limit: BROKERS_PER_PAGE }), brokerColumns(balance)];
-  const meaning = "The deviation is the largest difference between a broker's load and its share.";
+  const meaning =
+    "The deviation names the figure that is farthest from the broker's share: −50% leaders means half as many leaders as its share.";
   return html`<${Section} title="Brokers" description=${moves ? `Now, and after the remaining moves. ${meaning}` : meaning}
     actions=${isLong && html`<${Filter} list=${list} label="Filter brokers" />`}>
     <${Table} caption="Load of the brokers" columns=${columns} rowKey=${({ broker }) => broker} list=${list}

@@ -1,4 +1,4 @@
-/** The ACLs that apply to a topic, the permission check, and the topic's latest denials. */
+/** The ACLs that apply to a topic, the permission check, and the topic's latest refusals. */
 
 import { useApi } from "../../lib/hooks.js";
 import { html } from "../../lib/preact.js";
@@ -9,13 +9,13 @@ import { useList } from "../../ui/table.js";
 import { CreateAcls } from "../access/acl-changes.js";
 import { NoAcls, RuleTable } from "../access/acls.js";
 import { CheckForm } from "../access/check.js";
-import { DenialTable } from "../access/denials.js";
+import { AclRefusalTable } from "../access/refusals.js";
 import { denied, NoAuthorizer } from "../access/parts.js";
 
 /** @param {{access: Api.AccessSummary, topic: string}} props */
 function Sections({ access, topic }) {
   const list = useList({ sort: "principal", limit: 20 });
-  const denials = useList({ sort: "last", order: "desc", limit: 10, prefix: "denials_" });
+  const refusals = useList({ sort: "last", order: "desc", limit: 10, prefix: "refusals_" });
   const acls = useApi("acls", { ...list.query, resource_type: "topic", resource: topic }, { everyMs: 10_000 });
   const create = html`<${Action} id="create-acls" icon="plus" text="Create ACLs" denied=${denied(access, "alter")}>
     <${CreateAcls} access=${access} topic=${topic} /><//>`;
@@ -25,7 +25,7 @@ function Sections({ access, topic }) {
         empty=${html`<${NoAcls} access=${access} isSelection />`} />`}<//>
     <//>
     <${Section} title="Check a permission"><${CheckForm} access=${access} topic=${topic} /><//>
-    <${Section} title="Latest denials"><${DenialTable} list=${denials} topic=${topic} /><//>`;
+    <${Section} title="Latest refusals"><${AclRefusalTable} list=${refusals} topic=${topic} /><//>`;
 }
 
 /** @param {import("../topic.js").TabProps} props */

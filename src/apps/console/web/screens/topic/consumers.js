@@ -21,7 +21,7 @@ export default function Consumers({ topic: { name } }) {
   const lineage = html`<a class="button" href=${href(["lineage"], { topic: name })}
     title="Also shows consumers without a group"><${Icon} name="lineage" />Lineage</a>`;
   return html`<${Section} title="Groups" actions=${lineage}
-    description="The lag counts only this topic. The verdict and the trend cover all topics of a group.">
+    description="The lag counts only this topic. The status and the trend cover all topics of a group.">
     <${Loaded} resource=${groups}>${(page) => html`
       <${GroupTable} list=${list} page=${page} isLoading=${groups.isLoading} empty=${empty} />`}
     <//>
