@@ -16,6 +16,8 @@ def test_stopped_broker(deployment, visit):
     visitor, broker = visit().log_in("admin"), deployment.brokers[3]
     (partition,) = [directory.name.removeprefix("cache-") for directory in broker.data_dir.glob("cache-*")]
     entry = f"entry {40 + int(partition)}"
+    # The brokers share a certificate that expires soon.
+    expect(visitor.main.get_by_role("link", name="A certificate of broker")).to_have_count(1)
     broker.stop()
     try:
         expect(visitor.main.get_by_role("list", name="Problems")).to_contain_text(re.compile("broker 3", re.IGNORECASE))

@@ -12,7 +12,7 @@ from harness import eventually, table
 
 pytestmark = [pytest.mark.ottla, pytest.mark.slow, pytest.mark.alone, pytest.mark.timeout(1800)]
 
-# Enough for a search through a million records with a debug build, and for the minute after which a group counts as stuck.
+# Enough for a search through a million records with a debug build, and for the 5 minutes after which a group counts as stuck.
 LONG_MS = 600_000
 
 

@@ -14,14 +14,19 @@ groups:
         for: 1m
         labels: {severity: critical}
         annotations: {summary: "No node serves metrics."}
-      # The other nodes report a missing node, even if its target has been removed.
+      # The other nodes report a missing node, even if its target has been removed. Both rules subtract the nodes of NodeDown.
       - alert: BrokersFenced
-        expr: max(kafka_controller_kafkacontroller_fencedbrokercount{job="kafka"}) > 0
+        expr: >-
+          max(kafka_controller_kafkacontroller_fencedbrokercount{job="kafka"})
+          - (count(up{job="kafka"} == 0 and on (instance) last_over_time(kafka_server_kafkaserver_brokerstate{job="kafka"}[1d])) or vector(0)) > 0
         for: 2m
         labels: {severity: warning}
         annotations: {summary: "{{ $value }} registered brokers are stopped or cannot reach the controller."}
       - alert: VotersMissing
-        expr: max(kafka_server_raftmetrics_number_of_voters{job="kafka"}) - (count(kafka_server_raftmetrics_current_state{job="kafka", current_state=~"leader|follower"}) or vector(0)) > 0
+        expr: >-
+          max(kafka_server_raftmetrics_number_of_voters{job="kafka"})
+          - (count(kafka_server_raftmetrics_current_state{job="kafka", current_state=~"leader|follower"}) or vector(0))
+          - (count(up{job="kafka"} == 0 and on (instance) last_over_time(kafka_server_raftmetrics_current_state{job="kafka", current_state=~"leader|follower"}[1d])) or vector(0)) > 0
         for: 2m
         labels: {severity: warning}
         annotations: {summary: "{{ $value }} voters of the quorum serve no metrics or have no leader."}
@@ -46,15 +51,18 @@ groups:
         labels: {severity: critical}
         annotations: {summary: "{{ $value }} partitions have no leader."}
       - alert: UnderMinIsrPartitions
-        expr: kafka_server_replicamanager_underminisrpartitioncount{job="kafka"} > 0
+        expr: sum(kafka_server_replicamanager_underminisrpartitioncount{job="kafka"}) > 0
         for: 1m
         labels: {severity: critical}
-        annotations: {summary: "{{ $value }} partitions on {{ $labels.instance }} refuse writes with acks=all."}
+        annotations: {summary: "{{ $value }} partitions refuse writes with acks=all."}
+      # A fenced broker has its own alert. This also restarts the timer at each step of a rolling restart.
       - alert: UnderReplicatedPartitions
-        expr: kafka_server_replicamanager_underreplicatedpartitions{job="kafka"} > 0
+        expr: >-
+          sum(kafka_server_replicamanager_underreplicatedpartitions{job="kafka"}) > 0
+          unless max(kafka_controller_kafkacontroller_fencedbrokercount{job="kafka"}) > 0
         for: 5m
         labels: {severity: warning}
-        annotations: {summary: "{{ $value }} partitions on {{ $labels.instance }} have a replica outside the ISR."}
+        annotations: {summary: "{{ $value }} partitions have a replica outside the ISR, although no broker is fenced."}
 
   - name: ottla-resources
     rules:
@@ -101,9 +109,20 @@ groups:
 
   - name: ottla-clients
     rules:
-      # Without the label "instance", the alert stays the same when the coordinator moves.
+      # Without the label "instance", the alert stays the same when the coordinator moves. There are two exceptions:
+      # a group that has committed more than its lag within 15 minutes, and a batch job that has run within 25 hours.
       - alert: ConsumerGroupLag
-        expr: max by (consumergroup, topic) (kafka_consumergroup_lag_sum{job="kafka"}) > 10000
+        expr: >-
+          max by (consumergroup, topic) (kafka_consumergroup_lag_sum{job="kafka"}) > 10000
+          unless max by (consumergroup, topic) (kafka_consumergroup_lag_sum{job="kafka"})
+            <= max by (consumergroup, topic) (kafka_consumergroup_current_offset_sum{job="kafka"})
+            - max by (consumergroup, topic) (kafka_consumergroup_current_offset_sum{job="kafka"} offset 15m)
+          unless (
+            changes(max by (consumergroup, topic) (kafka_consumergroup_current_offset_sum{job="kafka"})[25h:5m]) > 0
+            and on (consumergroup) avg_over_time((max by (consumergroup) (kafka_consumergroup_members{job="kafka"}) > bool 0)[2d:7m]) < 0.25
+            and changes(max by (consumergroup, topic) (kafka_consumergroup_current_offset_sum{job="kafka"})[2d:5m])
+              < count_over_time(max by (consumergroup, topic) (kafka_consumergroup_current_offset_sum{job="kafka"})[2d:5m]) / 4
+          )
         for: 10m
         labels: {severity: warning}
         annotations: {summary: "The group {{ $labels.consumergroup }} is {{ $value }} records behind in {{ $labels.topic }}."}
@@ -113,6 +132,11 @@ groups:
         for: 10m
         labels: {severity: warning}
         annotations: {summary: "The lag of the group {{ $labels.consumergroup }} in {{ $labels.topic }} is unknown."}
+      - alert: HangingTransactions
+        expr: sum(kafka_server_replicamanager_partitionswithlatetransactionscount{job="kafka"}) > 0
+        for: 2m
+        labels: {severity: critical}
+        annotations: {summary: "Hanging transactions block read_committed consumers in {{ $value }} partitions."}
       - alert: ServerErrors
         expr: sum by (instance, error) (rate(kafka_network_requestmetrics_errors_total{job="kafka", error=~"KAFKA_STORAGE_ERROR|CORRUPT_MESSAGE|UNKNOWN_SERVER_ERROR"}[5m])) > 0
         for: 5m

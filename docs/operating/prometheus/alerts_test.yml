@@ -68,6 +68,63 @@ tests:
         exp_samples:
           - {labels: '{alertname="NodeDown"}', value: 1}
 
+  - name: a dead node is one alert, and does not hide a second fenced broker
+    interval: 1m
+    input_series:
+      - {series: 'up{job="kafka", instance="a"}', values: 1x30}
+      - {series: 'up{job="kafka", instance="b"}', values: 1 1 0x28}
+      - {series: 'kafka_controller_kafkacontroller_activecontrollercount{job="kafka", instance="a"}', values: 1x30}
+      - {series: 'kafka_controller_kafkacontroller_fencedbrokercount{job="kafka", instance="a"}', values: 0 0 1x15 2x12}
+      - {series: 'kafka_server_kafkaserver_brokerstate{job="kafka", instance="b"}', values: 3 3 stale}
+      - {series: 'kafka_server_replicamanager_underreplicatedpartitions{job="kafka", instance="a"}', values: 0 0 9x28}
+      - {series: 'kafka_server_raftmetrics_number_of_voters{job="kafka", instance="a"}', values: 3x30}
+      - {series: 'kafka_server_raftmetrics_current_state{job="kafka", instance="a", current_state="leader"}', values: 1x30}
+      - {series: 'kafka_server_raftmetrics_current_state{job="kafka", instance="b", current_state="follower"}', values: 1 1 stale}
+      - {series: 'kafka_server_raftmetrics_current_state{job="kafka", instance="c", current_state="follower"}', values: 1x30}
+    promql_expr_test:
+      - expr: count by (alertname) (ALERTS{alertstate="firing"})
+        eval_time: 15m
+        exp_samples:
+          - {labels: '{alertname="NodeDown"}', value: 1}
+      - expr: count by (alertname) (ALERTS{alertstate="firing"})
+        eval_time: 25m
+        exp_samples:
+          - {labels: '{alertname="NodeDown"}', value: 1}
+          - {labels: '{alertname="BrokersFenced"}', value: 1}
+
+  - name: rare commits and batch jobs have no lag alert, until the job misses a day
+    interval: 4m
+    input_series:
+      - {series: 'kafka_consumergroup_lag_sum{job="kafka", instance="a", consumergroup="rare", topic="t"}', values: 20000x420}
+      - {series: 'kafka_consumergroup_current_offset_sum{job="kafka", instance="a", consumergroup="rare", topic="t"}', values: 0+30000x420}
+      - {series: 'kafka_consumergroup_members{job="kafka", instance="a", consumergroup="rare"}', values: 1x420}
+      - {series: 'kafka_consumergroup_lag_sum{job="kafka", instance="a", consumergroup="batch", topic="t"}', values: 20000x420}
+      - {series: 'kafka_consumergroup_current_offset_sum{job="kafka", instance="a", consumergroup="batch", topic="t"}', values: 0x10 50000x410}
+      - {series: 'kafka_consumergroup_members{job="kafka", instance="a", consumergroup="batch"}', values: 0x10 1 0x409}
+      - {series: 'kafka_consumergroup_lag_sum{job="kafka", instance="a", consumergroup="slow", topic="t"}', values: 20000+1000x420}
+      - {series: 'kafka_consumergroup_current_offset_sum{job="kafka", instance="a", consumergroup="slow", topic="t"}', values: 0+100x420}
+      - {series: 'kafka_consumergroup_members{job="kafka", instance="a", consumergroup="slow"}', values: 1x420}
+      - {series: 'kafka_consumergroup_lag_sum{job="kafka", instance="a", consumergroup="stopped", topic="t"}', values: 0x20 20000x400}
+      - {series: 'kafka_consumergroup_current_offset_sum{job="kafka", instance="a", consumergroup="stopped", topic="t"}', values: 0+100x20 2000x400}
+      - {series: 'kafka_consumergroup_members{job="kafka", instance="a", consumergroup="stopped"}', values: 1x20 0x400}
+      - {series: 'kafka_consumergroup_lag_sum{job="kafka", instance="a", consumergroup="stopped-without-members", topic="t"}', values: 0x20 20000x400}
+      - {series: 'kafka_consumergroup_current_offset_sum{job="kafka", instance="a", consumergroup="stopped-without-members", topic="t"}', values: 0+100x20 2000x400}
+      - {series: 'kafka_consumergroup_members{job="kafka", instance="a", consumergroup="stopped-without-members"}', values: 0x420}
+    promql_expr_test:
+      - expr: count by (consumergroup) (ALERTS{alertname="ConsumerGroupLag", alertstate="firing"})
+        eval_time: 2h
+        exp_samples:
+          - {labels: '{consumergroup="slow"}', value: 1}
+          - {labels: '{consumergroup="stopped"}', value: 1}
+          - {labels: '{consumergroup="stopped-without-members"}', value: 1}
+      - expr: count by (consumergroup) (ALERTS{alertname="ConsumerGroupLag", alertstate="firing"})
+        eval_time: 27h
+        exp_samples:
+          - {labels: '{consumergroup="batch"}', value: 1}
+          - {labels: '{consumergroup="slow"}', value: 1}
+          - {labels: '{consumergroup="stopped"}', value: 1}
+          - {labels: '{consumergroup="stopped-without-members"}', value: 1}
+
   - name: all nodes are down
     interval: 1m
     input_series:
@@ -171,6 +228,7 @@ tests:
       - {series: 'ottla_throttled_requests_total{job="kafka", instance="a"}', values: 0+60x30}
       - {series: 'kafka_server_brokertopicmetrics_remotecopylagbytes{job="kafka", instance="a", topic="t"}', values: 5x30}
       - {series: 'kafka_server_brokertopicmetrics_remotecopybytes_total{job="kafka", instance="a", topic="t"}', values: 9x30}
+      - {series: 'kafka_server_replicamanager_partitionswithlatetransactionscount{job="kafka", instance="a"}', values: 1x30}
     promql_expr_test:
       - expr: count by (alertname) (ALERTS{alertstate="firing"})
         eval_time: 20m
@@ -192,3 +250,4 @@ tests:
           - {labels: '{alertname="ServerErrors"}', value: 1}
           - {labels: '{alertname="FailedAuthentications"}', value: 1}
           - {labels: '{alertname="ClientsThrottled"}', value: 1}
+          - {labels: '{alertname="HangingTransactions"}', value: 1}

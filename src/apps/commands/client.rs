@@ -6,10 +6,10 @@ use clap::Subcommand;
 use ottla_client::time::now_ms;
 use ottla_client::{Client, join, terminal};
 use ottla_client_operations::clients::{Application, ClusterActivity, Query, Reads, Writes};
+use ottla_client_operations::sizes::size;
 
 use super::CommandError;
 use super::connection::Verbs;
-use super::log_dirs::size;
 use super::output::{Output, Table, ids, or_dash};
 
 pub const EXAMPLES: &str = "\
@@ -197,7 +197,7 @@ impl<'a> Access<'a> {
             role: "producer",
             bytes_per_second: writes.bytes_per_second,
             details: details.join(", "),
-            errors: errors(&writes.errors),
+            errors: errors(&writes.errors, &writes.retries),
             last_seen_ms: writes.last_seen_ms,
         }
     }
@@ -219,15 +219,21 @@ impl<'a> Access<'a> {
             },
             bytes_per_second: reads.bytes_per_second,
             details: details.join(", "),
-            errors: errors(&reads.errors),
+            errors: errors(&reads.errors, &reads.retries),
             last_seen_ms: reads.last_seen_ms,
         }
     }
 }
 
-fn errors(errors: &BTreeMap<String, u64>) -> String {
+fn errors(errors: &BTreeMap<String, u64>, retries: &BTreeMap<String, u64>) -> String {
+    let retries = retries
+        .iter()
+        .map(|(name, count)| format!("{name} ({count}, retried)"));
     join(
-        errors.iter().map(|(name, count)| format!("{name} ({count})")),
+        errors
+            .iter()
+            .map(|(name, count)| format!("{name} ({count})"))
+            .chain(retries),
         ", ",
     )
 }

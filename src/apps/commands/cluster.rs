@@ -65,6 +65,9 @@ The check reads no records: it lists only the damage that a broker has already d
         /// Id of the broker.
         #[arg(value_name = "ID")]
         id: i32,
+        /// Has no effect: the command loses no data, so it does not ask for confirmation.
+        #[arg(short, long)]
+        yes: bool,
     },
 }
 
@@ -119,7 +122,7 @@ impl Verbs for Verb {
             Self::RemoveController(remove) => remove.run(client, output).await,
             Self::Features => features(client, output).await,
             Self::Roll(roll) => roll.run(client, output).await,
-            Self::Unregister { id } => unregister(client, output, id).await,
+            Self::Unregister { id, .. } => unregister(client, output, id).await,
         }
     }
 }
@@ -137,7 +140,7 @@ impl HealthCheck {
                     let health = Health::of(&state);
                     match self.failure(&health) {
                         Some(reason) if !is_last => {
-                            let problems = health.problems.into_iter().map(|problem| problem.message);
+                            let problems = health.problems.iter().map(|problem| problem.text());
                             join([reason].into_iter().chain(problems), "\n  ")
                         }
                         failure => {
@@ -181,6 +184,12 @@ impl HealthCheck {
                     "failed to check {unchecked}, so it is unknown whether node {id} can be stopped"
                 ));
             }
+        }
+        // Scripts use these options before they stop the next node.
+        if let Some(id) = health.restarting_node()
+            && (self.wait.is_some() || self.can_stop.is_some())
+        {
+            return Some(format!("node {id} is in maintenance, and is not in sync yet"));
         }
         let problems = count(health.problems.len(), "problem");
         (!health.healthy).then(|| format!("the cluster has {problems}"))
@@ -314,7 +323,7 @@ fn print_health(health: &Health) {
         health
             .problems
             .iter()
-            .for_each(|problem| println!("  {}", problem.message));
+            .for_each(|problem| println!("  {}", problem.text()));
     }
     for warning in &health.warnings {
         println!("Warning: {}", warning.message);

@@ -216,13 +216,14 @@ fn total_lag(view: &GroupView) -> String {
         .filter_map(|partition| partition.lag_error.as_deref());
     let errors: Vec<&str> = errors.collect();
     let has_offsets = view.partitions.iter().any(|partition| partition.offset.is_some());
+    let bound = if view.has_compacted_lag() { "up to " } else { "" };
     match view.known_lag() {
         None if !has_offsets => "unknown, because the group has no committed offsets".to_owned(),
         None => format!("unknown ({})", reasons(errors)),
-        Some(lag) if errors.is_empty() => lag.to_string(),
+        Some(lag) if errors.is_empty() => format!("{bound}{lag}"),
         Some(lag) => {
             let unknown = count(errors.len(), "partition");
-            format!("{lag}, without {unknown} ({})", reasons(errors))
+            format!("{bound}{lag}, without {unknown} ({})", reasons(errors))
         }
     }
 }
@@ -304,7 +305,7 @@ fn print_summary(view: &GroupView, diagnosis: &Diagnosis) {
         println!("Retention    {retention}");
     }
     let explanation = terminal::name(&diagnosis.explanation);
-    println!("Verdict      {}. {explanation}", diagnosis.verdict.name());
+    println!("Status       {}. {explanation}", diagnosis.verdict.name());
 }
 
 /// Prints the partitions with their members, and then the members without a partition of their own.

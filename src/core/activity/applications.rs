@@ -7,7 +7,7 @@ use std::net::IpAddr;
 use serde::{Deserialize, Serialize};
 
 use crate::telemetry::TELEMETRY_INSTANCES_MAX;
-use crate::{Telemetry, shortened};
+use crate::{Refetch, SAMPLE_INTERVAL_MS, Telemetry, shortened};
 
 /// Maximum number of instances that are listed for an application.
 pub(crate) const INSTANCES_MAX: usize = 100;
@@ -89,6 +89,10 @@ pub struct Writes {
     pub duplicates: u64,
     /// Number of failed batches by error name.
     pub errors: BTreeMap<String, u64>,
+    /// Time of the latest of `errors`.
+    pub last_error_ms: Option<i64>,
+    /// Like `errors`, for those that clients retry after a change of the leader or the coordinator.
+    pub retries: BTreeMap<String, u64>,
 }
 
 /// Reads of an application from a topic. The rate covers the last one to two minutes.
@@ -109,6 +113,11 @@ pub struct Reads {
     pub lag_max: Option<u64>,
     /// Number of failed fetches of a partition by error name.
     pub errors: BTreeMap<String, u64>,
+    /// Time of the latest of `errors`.
+    pub last_error_ms: Option<i64>,
+    /// Like `errors`, for those that clients retry after a change of the leader or the coordinator.
+    pub retries: BTreeMap<String, u64>,
+    pub refetches: Vec<Refetch>,
 }
 
 impl Application {
@@ -164,18 +173,29 @@ impl Writes {
         self.compression.extend(other.compression);
         self.is_idempotent |= other.is_idempotent;
         self.is_transactional |= other.is_transactional;
+        self.last_error_ms = self.last_error_ms.max(other.last_error_ms);
+        add_errors(&mut self.retries, other.retries);
         add_errors(&mut self.errors, other.errors);
     }
 }
 
 impl Reads {
     fn merge(&mut self, other: Self) {
+        // A former leader keeps the lag of its last fetch.
+        let newer_by_ms = other.last_seen_ms.saturating_sub(self.last_seen_ms);
+        if newer_by_ms > 2 * SAMPLE_INTERVAL_MS {
+            self.lag_max = other.lag_max;
+        } else if newer_by_ms >= -2 * SAMPLE_INTERVAL_MS {
+            self.lag_max = self.lag_max.max(other.lag_max);
+        }
         self.last_seen_ms = self.last_seen_ms.max(other.last_seen_ms);
         add(&mut self.bytes, other.bytes);
         self.bytes_per_second += other.bytes_per_second;
         self.isolation.extend(other.isolation);
         self.is_share_group |= other.is_share_group;
-        self.lag_max = self.lag_max.max(other.lag_max);
+        self.last_error_ms = self.last_error_ms.max(other.last_error_ms);
+        add_errors(&mut self.retries, other.retries);
+        self.refetches.extend(other.refetches);
         add_errors(&mut self.errors, other.errors);
     }
 }

@@ -6,13 +6,14 @@
 use std::collections::BTreeMap;
 use std::ops::BitOr;
 use std::sync::atomic::Ordering::{Acquire, Relaxed, Release};
-use std::sync::atomic::{AtomicBool, AtomicU8, AtomicU16, AtomicU64, AtomicUsize};
+use std::sync::atomic::{AtomicBool, AtomicI32, AtomicI64, AtomicU8, AtomicU16, AtomicU64, AtomicUsize};
 use std::sync::{Arc, OnceLock};
 
 use ottla_base::{ErrorCode, Uuid};
 use parking_lot::Mutex;
 
 use crate::NAME_BYTES_MAX;
+use crate::refetches::FarthestFetch;
 use crate::telemetry::PushedMetrics;
 
 /// Maximum number of topics with their own counters, for one connection and for all together. Further topics share the
@@ -97,6 +98,10 @@ struct TopicCounters {
     records: AtomicU64,
     duplicates: AtomicU64,
     lag_max: AtomicU64,
+    /// Position of the fetch that last raised `lag_max`, and the number of such fetches there.
+    farthest_partition: AtomicI32,
+    farthest_offset: AtomicI64,
+    farthest_fetches: AtomicU64,
     settings: AtomicU16,
     errors: Mutex<BTreeMap<&'static str, u64>>,
 }
@@ -126,6 +131,7 @@ pub(crate) struct TopicCounts {
     pub records: u64,
     pub duplicates: u64,
     pub lag_max: u64,
+    pub farthest: FarthestFetch,
     pub settings: ClientFlags,
     pub errors: BTreeMap<&'static str, u64>,
 }
@@ -212,12 +218,20 @@ impl ConnectionCounters {
         self.add(&self.topic(&self.writes, topic_id).duplicates, 1);
     }
 
-    /// Counts a partition in a fetch response. `lag` is the number of offsets between the fetch offset and the end.
+    /// Counts a partition in a fetch response. `position` is its index and the fetch offset. `lag` is the number of offsets
+    /// between the fetch offset and the end.
     #[inline]
-    pub fn record_read(&self, topic_id: Uuid, bytes: u64, lag: u64, settings: ClientFlags) {
+    pub fn record_read(
+        &self,
+        topic_id: Uuid,
+        position: (i32, i64),
+        bytes: u64,
+        lag: u64,
+        settings: ClientFlags,
+    ) {
         let topic = self.topic(&self.reads, topic_id);
         if lag > topic.lag_max.load(Relaxed) {
-            topic.lag_max.store(lag, Relaxed);
+            topic.record_farthest(position, bytes, lag);
         }
         topic.record(bytes, settings);
         self.has_changed.store(true, Release);
@@ -317,6 +331,26 @@ impl Drop for ConnectionCounters {
 }
 
 impl TopicCounters {
+    #[cold]
+    fn record_farthest(&self, (partition, offset): (i32, i64), bytes: u64, lag: u64) {
+        self.lag_max.store(lag, Relaxed);
+        // A full response has no records for some partitions, so the client must request the same offset again.
+        if bytes == 0 {
+            return;
+        }
+        let known = (
+            self.farthest_partition.load(Relaxed),
+            self.farthest_offset.load(Relaxed),
+        );
+        if known == (partition, offset) {
+            self.farthest_fetches.fetch_add(1, Relaxed);
+        } else {
+            self.farthest_partition.store(partition, Relaxed);
+            self.farthest_offset.store(offset, Relaxed);
+            self.farthest_fetches.store(1, Relaxed);
+        }
+    }
+
     #[inline]
     fn record(&self, bytes: u64, settings: ClientFlags) {
         self.operations.fetch_add(1, Relaxed);
@@ -337,6 +371,11 @@ fn take_topics(tree: &TopicTree, topic_name: &dyn Fn(Uuid) -> Option<Arc<str>>) 
             records: topic.records.swap(0, Relaxed),
             duplicates: topic.duplicates.swap(0, Relaxed),
             lag_max: topic.lag_max.swap(0, Relaxed),
+            farthest: FarthestFetch {
+                partition: topic.farthest_partition.load(Relaxed),
+                offset: topic.farthest_offset.load(Relaxed),
+                fetches: topic.farthest_fetches.swap(0, Relaxed),
+            },
             settings: ClientFlags(topic.settings.swap(0, Relaxed)),
             errors: std::mem::take(&mut *topic.errors.lock()),
         };

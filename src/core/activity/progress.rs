@@ -14,6 +14,8 @@ const STALLS_MAX: usize = 10_000;
 /// The sums cover a little more than a minute, and the lags 10 minutes.
 const SUMS_MAX: usize = 8;
 const LAGS_MAX: usize = 60;
+const COMMITS_MAX: usize = 8;
+const HOLDS_MAX: usize = 2;
 /// Time without a sample after which a group is forgotten. New members thus do not inherit the stalls of an empty group.
 const IDLE_MS: i64 = 45_000;
 
@@ -26,6 +28,15 @@ pub struct GroupProgress {
     /// Lag in records.
     pub lags: VecDeque<i64>,
     pub stalls: Vec<Stall>,
+    pub commits: VecDeque<Commit>,
+}
+
+/// A sample in which the committed offsets have advanced.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Commit {
+    pub sums: OffsetSums,
+    /// Duration of the longest stall that has ended.
+    pub waited_ms: i64,
 }
 
 /// Sums over the partitions whose committed offset and high watermark are both known.
@@ -47,6 +58,16 @@ pub struct Stall {
     /// High watermark at `since_ms`.
     pub end: i64,
     pub since_ms: i64,
+    #[serde(default)]
+    pub holds: VecDeque<Hold>,
+}
+
+/// An open transaction that has held back the records from `offset` on.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Hold {
+    pub offset: i64,
+    /// Time of the last sample in which the transaction was open.
+    pub until_ms: i64,
 }
 
 /// Committed offset and high watermark of a partition.
@@ -56,6 +77,8 @@ pub struct Position<'a> {
     pub partition: i32,
     pub offset: i64,
     pub end: i64,
+    /// Last stable offset, if it is known.
+    pub stable: Option<i64>,
 }
 
 /// Progress of the groups that a broker coordinates.
@@ -81,6 +104,7 @@ impl Progress {
         let progress = self.groups.entry(group.to_owned()).or_default();
         group.clone_into(&mut progress.group);
         progress.add_sums(positions, now_ms);
+        progress.add_commit(positions);
         self.stall_count -= progress.stalls.len();
         progress.update_stalls(positions, STALLS_MAX - self.stall_count, now_ms);
         self.stall_count += progress.stalls.len();
@@ -97,6 +121,7 @@ impl Progress {
                 group: group.group.clone(),
                 sums: group.sums.clone(),
                 lags: group.lags.clone(),
+                commits: group.commits.clone(),
                 stalls: stalls.cloned().collect(),
             }
         };
@@ -124,6 +149,30 @@ impl GroupProgress {
         push_limited(&mut self.lags, sums.end.saturating_sub(sums.committed), LAGS_MAX);
     }
 
+    /// Records a commit if the last two sums show one. The stalls must still be those of the previous sample.
+    fn add_commit(&mut self, positions: &[Position<'_>]) {
+        let mut latest = self.sums.iter().rev();
+        let (Some(&sums), Some(previous)) = (latest.next(), latest.next()) else {
+            return;
+        };
+        if sums.partitions != previous.partitions || sums.committed <= previous.committed {
+            return;
+        }
+        let offsets: BTreeMap<_, _> = positions
+            .iter()
+            .map(|one| ((one.topic, one.partition), one.offset))
+            .collect();
+        let ended = self
+            .stalls
+            .iter()
+            .filter(|stall| offsets.get(&(stall.topic.as_str(), stall.partition)) > Some(&stall.offset));
+        let waited_ms = ended
+            .map(|stall| sums.time_ms - stall.since_ms)
+            .max()
+            .unwrap_or(0);
+        push_limited(&mut self.commits, Commit { sums, waited_ms }, COMMITS_MAX);
+    }
+
     fn update_stalls(&mut self, positions: &[Position<'_>], stalls_max: usize, now_ms: i64) {
         let earlier: BTreeMap<(&str, i32), &Stall> = self
             .stalls
@@ -138,14 +187,30 @@ impl GroupProgress {
                 offset: position.offset,
                 end: position.end,
                 since_ms: now_ms,
+                holds: VecDeque::new(),
             },
         };
         let lagging = positions.iter().filter(|position| position.offset < position.end);
-        self.stalls = lagging.take(stalls_max).map(stall).collect();
+        self.stalls = lagging
+            .take(stalls_max)
+            .map(|position| stall(position).with_hold(position, now_ms))
+            .collect();
     }
 }
 
 impl Stall {
+    fn with_hold(mut self, position: &Position<'_>, until_ms: i64) -> Self {
+        // A group that is past the last stable offset reads uncommitted records.
+        if let Some(offset) = position
+            .stable
+            .filter(|stable| (position.offset..position.end).contains(stable))
+        {
+            self.holds.retain(|hold| hold.offset != offset);
+            push_limited(&mut self.holds, Hold { offset, until_ms }, HOLDS_MAX);
+        }
+        self
+    }
+
     fn continues_at(&self, position: &Position<'_>) -> bool {
         // A lag of 1 may be a transaction marker, which consumers do not commit. Then the wait starts with the next record.
         let may_be_marker = self.end.saturating_sub(self.offset) == 1;
@@ -171,6 +236,7 @@ mod tests {
             partition,
             offset,
             end,
+            stable: None,
         });
         progress.expire(time_s * 1000);
         progress.record("g", &Vec::from_iter(positions), time_s * 1000);

@@ -35,6 +35,24 @@ impl EndOffsets {
         image: &Image,
         partitions: BTreeSet<TopicPartition>,
     ) -> BTreeMap<TopicPartition, i64> {
+        self.read(image, partitions, false).await
+    }
+
+    /// Like [`Self::of`], for the last stable offsets.
+    pub async fn stable(
+        &self,
+        image: &Image,
+        partitions: BTreeSet<TopicPartition>,
+    ) -> BTreeMap<TopicPartition, i64> {
+        self.read(image, partitions, true).await
+    }
+
+    async fn read(
+        &self,
+        image: &Image,
+        partitions: BTreeSet<TopicPartition>,
+        is_stable: bool,
+    ) -> BTreeMap<TopicPartition, i64> {
         let mut by_leader: BTreeMap<i32, Vec<TopicPartition>> = BTreeMap::new();
         for partition in partitions {
             if let Some(state) = image.partition(&partition.topic, partition.partition) {
@@ -44,17 +62,25 @@ impl EndOffsets {
         let own = by_leader.remove(&self.replicas.node_id()).unwrap_or_default();
         let requests = by_leader
             .iter()
-            .map(|(leader, partitions)| self.remote(image, *leader, partitions));
+            .map(|(leader, partitions)| self.remote(image, *leader, partitions, is_stable));
         let remote = join_all(requests.collect::<Vec<_>>()).await;
-        let local = own.into_iter().filter_map(|partition| self.local(partition));
+        let local = own
+            .into_iter()
+            .filter_map(|partition| self.local(partition, is_stable));
         remote.into_iter().flatten().flatten().chain(local).collect()
     }
 
-    fn local(&self, partition: TopicPartition) -> Option<(TopicPartition, i64)> {
+    fn local(&self, partition: TopicPartition, is_stable: bool) -> Option<(TopicPartition, i64)> {
         let replica = self.replicas.by_name(&partition.topic, partition.partition)?;
         replica.check_leader(NO_EPOCH).ok()?;
         replica.check_offsets_available().ok()?;
-        Some((partition, replica.log().high_watermark()))
+        let log = replica.log();
+        let end = if is_stable {
+            log.last_stable_offset()
+        } else {
+            log.high_watermark()
+        };
+        Some((partition, end))
     }
 
     async fn remote(
@@ -62,9 +88,13 @@ impl EndOffsets {
         image: &Image,
         leader_id: i32,
         partitions: &[TopicPartition],
+        is_stable: bool,
     ) -> Option<Vec<(TopicPartition, i64)>> {
         let leader = self.others.as_ref()?.get(image, leader_id)?;
-        let response = leader.peer.high_watermarks(partitions, RESPONSE_WAIT_MAX).await;
+        let response = leader
+            .peer
+            .end_offsets(partitions, is_stable, RESPONSE_WAIT_MAX)
+            .await;
         response
             .inspect_err(|error| tracing::warn!(leader = leader_id, %error, "failed to read end offsets; lag is unknown"))
             .ok()

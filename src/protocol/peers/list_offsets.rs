@@ -103,10 +103,11 @@ impl Peer {
     }
 
     /// Returns the high watermarks of partitions that the node leads, and omits those with an error. The partitions of a
-    /// topic should be adjacent.
-    pub async fn high_watermarks(
+    /// topic should be adjacent. With `is_stable`, returns the last stable offsets.
+    pub async fn end_offsets(
         &self,
         partitions: &[TopicPartition],
+        is_stable: bool,
         limit: Duration,
     ) -> Result<Vec<(TopicPartition, i64)>, PeerError> {
         let topics = partitions
@@ -126,7 +127,8 @@ impl Peer {
             });
         let request = ListOffsetsRequest::default()
             .with_replica_id(CONSUMER)
-            .with_topics(topics.collect());
+            .with_topics(topics.collect())
+            .with_isolation_level(is_stable.into());
         let mut offsets = Vec::new();
         for topic in self.call(&request, limit).await?.topics {
             let name: Arc<str> = topic.name.as_str().into();

@@ -63,7 +63,8 @@ fn health_depends_on_the_replicas_of_each_partition() {
     let mut lines = BufReader::with_capacity(1, waiting.0.stderr.as_mut().expect("a pipe")).lines();
     let mut line = || lines.next().expect("a line").expect("text");
     assert!(line().starts_with("waiting:"));
-    assert_eq!(line(), "  1 partition under-replicated: four-0");
+    assert!(line().starts_with("  Broker 5 is fenced"));
+    assert_eq!(line(), "    1 partition under-replicated: four-0");
     nodes[4].restart();
     let (code, out, error) = waiting.finish();
     assert!(
@@ -121,7 +122,7 @@ fn a_broker_is_removed_with_its_replicas_of_internal_topics() {
             .1
             .contains("ottla cluster unregister 5")
     });
-    ottla.ok("cluster unregister 5");
+    ottla.ok("cluster unregister 5 -y");
     ottla.fails("cluster unregister 5", 1, "not currently registered");
     ottla.ok("cluster health --wait 50s");
     assert_eq!(ottla.ok("consume t -g g -e"), "");

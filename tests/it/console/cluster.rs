@@ -142,7 +142,8 @@ fn factor(factor: u16) -> Value {
 
 fn check_fenced_broker_is_explained(page: &mut Browser) {
     let health = page.get("cluster/health").json();
-    let (behind, fenced) = (&health["problems"][0], &health["problems"][1]);
+    let (behind, fenced) = (&health["problems"][0]["effects"][0], &health["problems"][0]);
+    assert!(health["problems"][1].is_null(), "{health}");
     assert_eq!(
         json!([
             behind["kind"],

@@ -8,6 +8,8 @@
 //! The earlier samples come from the caller, or from Ottla's brokers as [`Observations`].
 
 mod all;
+mod explanation;
+mod facts;
 mod leaders;
 mod observations;
 mod samples;
@@ -16,6 +18,8 @@ mod verdict;
 #[cfg(test)]
 mod verdict_tests;
 mod view;
+#[cfg(test)]
+mod workload_tests;
 
 use std::time::Duration;
 
@@ -25,10 +29,12 @@ use serde::Serialize;
 
 use crate::OperationError;
 pub use all::{FailedBroker, FailedGroup, Overview, Scope, list_responding, overview, overview_of};
+pub use explanation::duration_text;
+pub use facts::BrokerFacts;
 pub use observations::Observations;
 pub use samples::{Offsets, Sample, Trend};
 pub use time_lag::add_time_lag;
-pub use verdict::{BrokerFacts, Diagnosis, Rebalances, Throttle, Verdict, diagnose, duration_text};
+pub use verdict::{Diagnosis, Rebalances, StallCause, Throttle, Verdict, diagnose};
 pub use view::{Expiry, GroupView, MemberView, OpenTransaction, PartitionView, describe, describe_visible};
 
 /// Default time for a broker to respond, after which its part of a result is reported as unknown.

@@ -2,7 +2,8 @@
 
 use std::collections::HashMap;
 
-use ottla_activity::{Cause, GroupProgress, Query, Rebalance, Refusal, Stall, application_id};
+use ottla_activity::{Application, Cause, GroupProgress, Query, Rebalance, Refusal, Stall, application_id};
+use ottla_base::TopicPartition;
 
 use super::{
     BrokerFacts, Diagnosis, GroupView, MemberView, Offsets, PartitionView, Rebalances, Sample, Throttle,
@@ -16,19 +17,47 @@ const REBALANCES_PERIOD_MS: i64 = 300_000;
 const BURST_MS: i64 = 10_000;
 /// A client counts as throttled for this long after its last delayed request.
 const THROTTLED_MS: i64 = 60_000;
+/// A fetch or an open transaction counts as current for this long. Brokers sample every 10 s.
+const RECENT_MS: i64 = 30_000;
+/// These clients read the first unread record for each description of a group.
+const OWN_CLIENT_IDS: [&str; 2] = ["ottla", "ottla-console"];
 
-/// Progress, rebalances and throttled fetches. Empty for the groups of Apache Kafka's coordinators.
+/// Progress, rebalances and fetches. Empty for the groups of Apache Kafka's coordinators.
 #[derive(Debug, Default)]
 pub struct Observations {
     progress: HashMap<String, GroupProgress>,
     /// The latest first.
     rebalances: HashMap<String, Vec<Rebalance>>,
     throttled_fetches: Vec<Refusal>,
+    applications: Vec<Application>,
+    /// Indexes into `applications`.
+    applications_by_group: HashMap<String, Vec<usize>>,
+    /// The brokers that have reported.
+    brokers: Vec<i32>,
+    has_all_fetches: bool,
 }
 
 impl From<ClusterActivity> for Observations {
     fn from(mut activity: ClusterActivity) -> Self {
-        let mut observations = Self::default();
+        let mut observations = Self {
+            brokers: activity.brokers.iter().map(|one| one.broker).collect(),
+            has_all_fetches: activity.missing.is_empty()
+                && activity
+                    .brokers
+                    .iter()
+                    .all(|one| !one.is_truncated && !one.has_overflowed),
+            ..Self::default()
+        };
+        for (index, one) in activity.applications.into_iter().enumerate() {
+            for group in &one.application.groups {
+                observations
+                    .applications_by_group
+                    .entry(group.clone())
+                    .or_default()
+                    .push(index);
+            }
+            observations.applications.push(one.application);
+        }
         // After a change of the coordinator, the newer samples replace the older ones.
         activity.progress.sort_by_key(GroupProgress::sampled_ms);
         for progress in activity.progress {
@@ -49,6 +78,7 @@ impl Observations {
     /// Returns the query whose result converts to observations.
     pub fn query() -> Query {
         Query {
+            applications: true,
             progress: true,
             rebalances: true,
             refusals: true,
@@ -75,17 +105,67 @@ impl Observations {
         let stalls: HashMap<(&str, i32), &Stall> = stalls
             .map(|stall| ((stall.topic.as_str(), stall.partition), stall))
             .collect();
+        // Coordinators do not sample share groups.
+        let is_observed =
+            progress.is_some() || (self.brokers.contains(&group.coordinator_id) && group.r#type != "share");
+        let commits = progress.into_iter().flat_map(|progress| &progress.commits);
+        let mut facts = BrokerFacts {
+            rebalances: self.recent_rebalances(group),
+            throttle: self.throttle(group),
+            commits: is_observed.then(|| commits.copied().collect()),
+            ..BrokerFacts::default()
+        };
+        self.add_fetches(group, &mut facts);
         for partition in &mut group.partitions {
             let stall = stalls.get(&(partition.topic.as_str(), partition.partition));
             partition.stalled_ms = stall.and_then(|stall| stalled_ms(stall, partition, group.time_ms));
+            // The time behind a transaction that has ended is no stall of the consumer.
+            if partition.open_transaction.is_none()
+                && let Some(until_ms) = stall.and_then(|stall| held_until_ms(stall, partition))
+            {
+                let readable_ms = group.time_ms.saturating_sub(until_ms);
+                partition.stalled_ms = partition.stalled_ms.min(Some(readable_ms));
+                if readable_ms <= RECENT_MS {
+                    facts.held.insert(partition.name());
+                }
+            }
         }
-        let facts = BrokerFacts {
-            rebalances: self.recent_rebalances(group),
-            throttle: self.throttle(group),
-        };
         match progress.filter(|_| own_samples.is_empty()) {
             Some(progress) => diagnose(group, &samples(progress), &facts),
             None => diagnose(group, own_samples, &facts),
+        }
+    }
+
+    /// Adds the fetches of the group's applications. A Fetch request names no group, so the client id must connect them.
+    fn add_fetches(&self, group: &GroupView, facts: &mut BrokerFacts) {
+        let indexes = self.applications_by_group.get(&group.group).into_iter().flatten();
+        for application in indexes.filter_map(|index| self.applications.get(*index)) {
+            let Some(id) = application.client_id.as_deref() else {
+                continue;
+            };
+            if !group.members.is_empty()
+                && group
+                    .members
+                    .iter()
+                    .all(|member| application_id(&member.client_id) != id)
+            {
+                continue;
+            }
+            facts.has_all_fetches = self.has_all_fetches;
+            for reads in &application.reads {
+                let Some(topic) = &reads.topic else { continue };
+                if let Some(lag) = reads.lag_max
+                    && group.time_ms.saturating_sub(reads.last_seen_ms) <= RECENT_MS
+                {
+                    let known = facts.fetch_lags.entry(topic.clone()).or_default();
+                    *known = lag.max(*known);
+                }
+                for refetch in reads.refetches.iter().filter(|_| !OWN_CLIENT_IDS.contains(&id)) {
+                    facts
+                        .refetches
+                        .insert(TopicPartition::new(topic.as_str(), refetch.partition), *refetch);
+                }
+            }
         }
     }
 
@@ -135,6 +215,14 @@ fn stalled_ms(stall: &Stall, partition: &PartitionView, now_ms: i64) -> Option<i
     }
 }
 
+/// Returns the last time at which a transaction has held back the first unread record.
+fn held_until_ms(stall: &Stall, partition: &PartitionView) -> Option<i64> {
+    let offset = partition.offset.filter(|offset| *offset == stall.offset)?;
+    let first_unread = partition.first_unread.unwrap_or(offset.saturating_add(1));
+    let holds = stall.holds.iter().filter(|hold| hold.offset <= first_unread);
+    holds.map(|hold| hold.until_ms).max()
+}
+
 fn samples(progress: &GroupProgress) -> Vec<Sample> {
     let samples = progress.sums.iter().map(|sums| Sample {
         time_ms: sums.time_ms,
@@ -165,6 +253,7 @@ mod tests {
                 partition,
                 offset,
                 end,
+                stable: None,
             })
         };
         let mut progress = Progress::default();

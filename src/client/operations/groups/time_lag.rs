@@ -84,6 +84,7 @@ pub async fn add_time_lag(
                 Some(Some(Ok(unread))) => apply(unread, partition, group.time_ms),
             };
             partition.time_lag_error = result.err();
+            partition.is_compacted = is_compacted(&configs, &partition.topic);
             if let Some(age_ms) = partition.time_lag_ms.filter(|_| partition.has_lag()) {
                 match expiry(&configs, &partition.topic, age_ms) {
                     Ok((expiry, has_size_limit)) => {
@@ -211,6 +212,7 @@ async fn read_one(
                 first_offset: stable,
                 producer_id: producer.map(|producer| producer.producer_id.0),
                 transactional_id: None,
+                is_ongoing: None,
             });
         }
     }
@@ -222,25 +224,44 @@ async fn read_one(
 }
 
 async fn add_transactional_ids(client: &Client, reads: &mut Reads, deadline: Instant) {
-    let unread = reads.values_mut().flatten();
-    let open: Vec<&mut OpenTransaction> = unread
-        .filter_map(|unread| unread.open_transaction.as_mut())
+    let open: Vec<(&TopicPartition, &mut OpenTransaction)> = reads
+        .iter_mut()
+        .filter_map(|(position, unread)| {
+            Some((
+                &position.partition,
+                unread.as_mut().ok()?.open_transaction.as_mut()?,
+            ))
+        })
         .collect();
     let filter = TransactionFilter {
-        producer_ids: open.iter().filter_map(|open| open.producer_id).collect(),
+        producer_ids: open.iter().filter_map(|(_, open)| open.producer_id).collect(),
         ..TransactionFilter::default()
     };
     if filter.producer_ids.is_empty() {
         return;
     }
-    let listed = until(deadline, client.list_transactions(&filter))
-        .await
-        .unwrap_or_default();
-    for open in open {
+    let Ok(listed) = until(deadline, client.list_transactions(&filter)).await else {
+        return;
+    };
+    let mut described = BTreeMap::new();
+    for one in &listed {
+        if Instant::now() < deadline
+            && let Ok(found) = until(deadline, client.describe_transaction(&one.transactional_id)).await
+        {
+            described.insert(one.producer_id, found.partitions);
+        }
+    }
+    for (partition, open) in open {
         let found = listed
             .iter()
             .find(|listed| Some(listed.producer_id) == open.producer_id);
         open.transactional_id = found.map(|listed| listed.transactional_id.clone());
+        open.is_ongoing = match found {
+            Some(listed) => described
+                .get(&listed.producer_id)
+                .map(|partitions| partitions.contains(partition)),
+            None => open.producer_id.map(|_| false),
+        };
     }
 }
 
@@ -278,6 +299,20 @@ fn age_ms(timestamp_ms: i64, now_ms: i64) -> Result<i64, &'static str> {
         }
         age_ms => Ok(age_ms.max(0)),
     }
+}
+
+fn is_compacted(configs: &Result<TopicConfigs, ApiError>, topic: &str) -> bool {
+    let entries = configs
+        .as_ref()
+        .ok()
+        .and_then(|configs| configs.get(topic)?.as_ref().ok());
+    let policy = entries
+        .into_iter()
+        .flatten()
+        .find(|entry| entry.name == "cleanup.policy");
+    policy
+        .and_then(|entry| entry.value.as_ref())
+        .is_some_and(|policy| policy.contains("compact"))
 }
 
 /// Returns the effect of `retention.ms`, and whether `retention.bytes` applies too.

@@ -1,31 +1,45 @@
 //! Verdict of a group: whether it keeps up with its topics, and if not, why. Sends no requests and reads no clock.
 
-use std::collections::HashMap;
+use std::collections::{HashMap, HashSet};
 
-use ottla_client::{GroupState, count};
+use ottla_client::GroupState;
 use serde::Serialize;
 
+use super::explanation::explanation;
 use super::samples::History;
-use super::{GroupView, OpenTransaction, PartitionView, Sample, Trend};
+use super::{BrokerFacts, GroupView, OpenTransaction, PartitionView, Sample, Trend};
+use crate::transactions::HANGING_AGE_MIN;
 
 /// A group is current if its unread records are at most this old. Most consumers commit only every 5 s.
-const CURRENT_MS: i64 = 15_000;
-/// Time without commit progress after which a partition is stuck.
+pub(super) const CURRENT_MS: i64 = 15_000;
+/// A partition is stuck after this time without commit progress, or after this many commit intervals if that is longer.
 const STUCK_MS: i64 = 60_000;
+const STUCK_INTERVALS: i64 = 3;
+/// Replaces [`STUCK_MS`] while the commit interval is unknown. It is the default of `max.poll.interval.ms`.
+const POLL_INTERVAL_MS: i64 = 300_000;
+/// Time for which consumers with an unknown commit interval may fetch without a commit.
+const UNCOMMITTED_MS: i64 = 900_000;
+/// A growing or skewed lag is a problem from this age on. Bursts and leader changes cause shorter delays.
+const LATE_MS: i64 = 60_000;
 /// A backlog explains the stall of another partition of its member, unless that has more than this multiple of its lag.
 const BACKLOG_FACTOR: i64 = 10;
 /// A group is skewed if one partition has at least this share of the lag, and at least this lag.
 const SKEWED_PERCENT: i64 = 75;
 const SKEWED_LAG_MIN: i64 = 100;
-/// Number of recent rebalances from which a group counts as rebalancing even while it is stable.
+/// Number of recent rebalances from which they count as the cause of a problem.
 const FREQUENT_REBALANCES: usize = 3;
 
-/// Facts that only the brokers know. The Kafka protocol does not report them.
-#[derive(Clone, Debug, Default)]
-pub struct BrokerFacts {
-    pub rebalances: Option<Rebalances>,
-    /// Set if the brokers currently throttle a member.
-    pub throttle: Option<Throttle>,
+/// Behaviour of the consumers of a stuck group.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize)]
+#[cfg_attr(feature = "json-schema", derive(schemars::JsonSchema))]
+#[serde(rename_all = "snake_case")]
+pub enum StallCause {
+    /// A consumer retries the record, or crashes and starts again.
+    Refetching,
+    /// The consumers fetch from the topic. A client can prefetch while its application hangs.
+    NotCommitting,
+    NotFetching,
+    Unknown,
 }
 
 /// Rebalances of a group within the last few minutes.
@@ -45,17 +59,24 @@ pub struct Throttle {
     pub entity: String,
 }
 
-/// State of a group with its evidence. The first variant that applies is the verdict.
+/// State of a group with its evidence.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize)]
 #[cfg_attr(feature = "json-schema", derive(schemars::JsonSchema))]
 #[serde(tag = "verdict", rename_all = "snake_case")]
 pub enum Verdict {
     NoMembers,
-    /// A rebalance is in progress, or there were at least three recently.
+    /// A rebalance is in progress, or a group that does not keep up has had at least three recently.
     Rebalancing {
+        /// `None` for a single rebalance, which is no problem.
         rebalances: Option<Rebalances>,
     },
     /// The group has waited for more than 15 s at an open transaction.
+    Waiting {
+        topic: String,
+        partition: i32,
+        transaction: OpenTransaction,
+    },
+    /// The group has waited for 15 minutes at a transaction that no coordinator is known to end.
     Blocked {
         topic: String,
         partition: i32,
@@ -65,8 +86,8 @@ pub enum Verdict {
     Throttled {
         throttle: Throttle,
     },
-    /// Partitions have had unread records and no commit progress for 60 s, and their members are not busy with the backlog
-    /// of other partitions. The fields describe the longest stall.
+    /// A consumer fetches the same record repeatedly. Or partitions with unread records have had no commit progress for much
+    /// longer than usual, and their members are not busy with other partitions. The fields describe the longest stall.
     Stuck {
         topic: String,
         partition: i32,
@@ -75,8 +96,17 @@ pub enum Verdict {
         member: Option<String>,
         stalled_ms: i64,
         stuck_partitions: usize,
+        cause: StallCause,
     },
-    /// The group is not current, and one of several partitions has at least 75 % of the lag.
+    /// The consumers fetch near the log end, and commit rarely.
+    Reading {
+        uncommitted_ms: i64,
+    },
+    /// The consumers have fetched for 15 minutes without a commit, and their commit interval is unknown.
+    NotCommitting {
+        uncommitted_ms: i64,
+    },
+    /// The group does not catch up, and one of several partitions has at least 75 % of the lag.
     Skewed {
         topic: String,
         partition: i32,
@@ -84,7 +114,7 @@ pub enum Verdict {
         lag_percent: i64,
     },
     /// The group reads less than is written. [`Diagnosis::trend`] has the rates.
-    TooSlow,
+    FallingBehind,
     /// The group reads more than is written.
     CatchingUp,
     /// The group is not current. The lag is constant, or the samples do not suffice for another verdict.
@@ -114,7 +144,7 @@ pub struct Diagnosis {
 }
 
 impl Verdict {
-    /// Returns the name for people, such as `too slow`.
+    /// Returns the name for people, such as `falling behind`.
     pub fn name(&self) -> &'static str {
         match self {
             Self::NoMembers => "no members",
@@ -123,7 +153,10 @@ impl Verdict {
             Self::Throttled { .. } => "throttled",
             Self::Stuck { .. } => "stuck",
             Self::Skewed { .. } => "skewed",
-            Self::TooSlow => "too slow",
+            Self::FallingBehind => "falling behind",
+            Self::Waiting { .. } => "waiting",
+            Self::Reading { .. } => "reading",
+            Self::NotCommitting { .. } => "not committing",
             Self::CatchingUp => "catching up",
             Self::Behind => "behind",
             Self::Unknown => "unknown",
@@ -138,7 +171,13 @@ impl Verdict {
 /// are not detected.
 pub fn diagnose(group: &GroupView, samples: &[Sample], facts: &BrokerFacts) -> Diagnosis {
     let history = History::new(group, samples);
-    let (trend, known_lag) = (history.trend(), group.known_lag());
+    let evidence = Evidence::new(group, &history, facts);
+    let (verdict, known_lag) = (evidence.verdict(), group.known_lag());
+    let trend = match verdict {
+        Verdict::Stuck { .. } | Verdict::Blocked { .. } | Verdict::Waiting { .. } => history.trend(),
+        Verdict::Current => evidence.trend.or_else(|| history.trend()),
+        _ => evidence.trend,
+    };
     let catch_up_ms = match (known_lag, trend) {
         (Some(lag), Some(trend)) if trend.lag_change_per_second < 0.0 => {
             Some((lag as f64 * 1000.0 / -trend.lag_change_per_second) as i64)
@@ -146,7 +185,7 @@ pub fn diagnose(group: &GroupView, samples: &[Sample], facts: &BrokerFacts) -> D
         _ => None,
     };
     let mut diagnosis = Diagnosis {
-        verdict: verdict(group, &history, trend, facts),
+        verdict,
         explanation: String::new(),
         known_lag,
         unknown_partitions: group
@@ -161,43 +200,286 @@ pub fn diagnose(group: &GroupView, samples: &[Sample], facts: &BrokerFacts) -> D
     diagnosis
 }
 
-fn verdict(group: &GroupView, history: &History<'_>, trend: Option<Trend>, facts: &BrokerFacts) -> Verdict {
-    if group.members.is_empty() {
-        return Verdict::NoMembers;
+/// The inputs of a verdict.
+struct Evidence<'a> {
+    group: &'a GroupView,
+    history: &'a History<'a>,
+    facts: &'a BrokerFacts,
+    trend: Option<Trend>,
+    /// The partitions with lag, without those of topics that the group has stopped subscribing to.
+    lagging: Vec<&'a PartitionView>,
+}
+
+impl<'a> Evidence<'a> {
+    fn new(group: &'a GroupView, history: &'a History<'a>, facts: &'a BrokerFacts) -> Self {
+        let assigned = group
+            .partitions
+            .iter()
+            .filter(|partition| partition.member.is_some());
+        let topics: HashSet<&String> = assigned.map(|partition| &partition.topic).collect();
+        let is_read = |topic: &String| topics.is_empty() || topics.contains(topic) || group.r#type == "share";
+        let lagging = group
+            .partitions
+            .iter()
+            .filter(|partition| partition.has_lag() && is_read(&partition.topic));
+        Self {
+            group,
+            history,
+            facts,
+            lagging: lagging.collect(),
+            trend: if facts.commits_rarely(group.time_ms) {
+                facts.trend_of_commits()
+            } else {
+                history.trend()
+            },
+        }
     }
-    let rebalances = facts.rebalances.clone();
-    let is_frequent = rebalances
-        .as_ref()
-        .is_some_and(|recent| recent.count >= FREQUENT_REBALANCES);
-    if is_frequent || is_rebalancing(GroupState::parse(group.state)) {
-        return Verdict::Rebalancing { rebalances };
-    }
-    if let Some(blocked) = group
-        .partitions
-        .iter()
-        .find_map(|partition| blocked(partition, history))
-    {
-        return blocked;
-    }
-    let stuck = stuck(group, history);
-    let is_behind =
-        |partition: &PartitionView| partition.has_lag() && !history.is_recent(partition, CURRENT_MS);
-    if stuck.is_none() && !group.partitions.iter().any(is_behind) {
-        let is_unknown = group.known_lag().is_none() || group.partitions.iter().any(has_unknown_end);
-        return if is_unknown {
-            Verdict::Unknown
-        } else {
-            Verdict::Current
+
+    fn verdict(&self) -> Verdict {
+        // A consumer that crashes on a record also causes rebalances, and leaves the group empty.
+        if let Some(stuck) = self.refetching() {
+            return stuck;
+        }
+        if self.group.members.is_empty() {
+            return Verdict::NoMembers;
+        }
+        let progress = self.progress();
+        let is_problem = matches!(
+            progress,
+            Verdict::Stuck { .. }
+                | Verdict::NotCommitting { .. }
+                | Verdict::Skewed { .. }
+                | Verdict::FallingBehind
+        );
+        let has_no_progress = match progress {
+            Verdict::Behind | Verdict::Reading { .. } => self
+                .behind()
+                .any(|one| self.stalled_ms(one) >= self.usual_stall_max_ms()),
+            Verdict::Unknown => {
+                self.group.known_lag().is_none() && self.group.partitions.iter().any(|one| one.end > Some(0))
+            }
+            _ => false,
         };
+        let rebalances = self
+            .facts
+            .rebalances
+            .clone()
+            .filter(|recent| recent.count >= FREQUENT_REBALANCES);
+        if rebalances.is_some() && (is_problem || has_no_progress) {
+            return Verdict::Rebalancing { rebalances };
+        }
+        let is_blocked = matches!(progress, Verdict::Blocked { .. });
+        if is_rebalancing(GroupState::parse(self.group.state)) && !is_problem && !is_blocked {
+            return Verdict::Rebalancing { rebalances: None };
+        }
+        progress
     }
-    if let Some(throttle) = facts.throttle.clone() {
-        return Verdict::Throttled { throttle };
+
+    /// Returns the verdict without regard to rebalances.
+    fn progress(&self) -> Verdict {
+        let waits = || {
+            self.lagging
+                .iter()
+                .filter_map(|partition| self.wait_at_transaction(partition))
+        };
+        if let Some(blocked) = waits().find(|wait| matches!(wait, Verdict::Blocked { .. })) {
+            return blocked;
+        }
+        let stuck = self.stuck();
+        if stuck.is_none() && self.behind().next().is_none() {
+            let is_unknown =
+                self.group.known_lag().is_none() || self.group.partitions.iter().any(has_unknown_end);
+            return if is_unknown {
+                Verdict::Unknown
+            } else {
+                Verdict::Current
+            };
+        }
+        let is_late = self.behind().any(|partition| self.is_late(partition));
+        if stuck.is_none()
+            && let Some(healthy) = waits().next().filter(|_| !is_late).or_else(|| self.reading())
+        {
+            return healthy;
+        }
+        if let Some(throttle) = self.facts.throttle.clone() {
+            return Verdict::Throttled { throttle };
+        }
+        stuck.unwrap_or_else(|| match self.trend.map(|trend| trend.lag_change_per_second) {
+            Some(change) if change < 0.0 => Verdict::CatchingUp,
+            Some(change) if is_late && change > 0.0 => self.skewed().unwrap_or(Verdict::FallingBehind),
+            _ if is_late && !self.facts.commits_rarely(self.group.time_ms) => {
+                self.skewed().unwrap_or(Verdict::Behind)
+            }
+            _ => Verdict::Behind,
+        })
     }
-    stuck.or_else(|| skewed(group)).unwrap_or(match trend {
-        Some(trend) if trend.lag_change_per_second > 0.0 => Verdict::TooSlow,
-        Some(trend) if trend.lag_change_per_second < 0.0 => Verdict::CatchingUp,
-        _ => Verdict::Behind,
-    })
+
+    /// Returns the partitions that are not current.
+    fn behind(&self) -> impl Iterator<Item = &'a PartitionView> {
+        self.lagging
+            .iter()
+            .copied()
+            .filter(|partition| !self.history.is_recent(partition, CURRENT_MS))
+    }
+
+    fn is_held(&self, partition: &PartitionView) -> bool {
+        partition.open_transaction.is_some() || self.facts.held.contains(&partition.name())
+    }
+
+    fn is_late(&self, partition: &PartitionView) -> bool {
+        !self.is_held(partition) && partition.time_lag_ms.is_none_or(|age_ms| age_ms > LATE_MS)
+    }
+
+    /// Returns for how long a partition has had readable records without commit progress.
+    fn stalled_ms(&self, partition: &PartitionView) -> i64 {
+        if self.is_held(partition) {
+            return 0;
+        }
+        partition
+            .stalled_ms
+            .or_else(|| self.history.stalled_ms(partition))
+            .unwrap_or(0)
+    }
+
+    fn usual_stall_max_ms(&self) -> i64 {
+        self.facts
+            .commit_interval_ms()
+            .saturating_mul(STUCK_INTERVALS)
+            .max(STUCK_MS)
+    }
+
+    fn is_overdue(&self, partition: &PartitionView) -> bool {
+        let limit_ms = match (self.facts.is_learning(), self.facts.is_fetched(partition)) {
+            (true, true) => UNCOMMITTED_MS,
+            (true, false) => POLL_INTERVAL_MS,
+            (false, _) => STUCK_MS,
+        };
+        self.stalled_ms(partition) >= limit_ms.max(self.usual_stall_max_ms())
+    }
+
+    fn refetching(&self) -> Option<Verdict> {
+        let refetched = self.behind().filter_map(|partition| {
+            let (refetch, offset) = (self.facts.refetches.get(&partition.name())?, partition.offset?);
+            let is_next = (offset..=partition.first_unread.unwrap_or(offset)).contains(&refetch.offset);
+            let refetched_ms = self.group.time_ms.saturating_sub(refetch.first_ms);
+            is_next.then(|| (self.stalled_ms(partition).max(refetched_ms), partition))
+        });
+        longest_stall(&Vec::from_iter(refetched), |_| StallCause::Refetching)
+    }
+
+    fn wait_at_transaction(&self, view: &PartitionView) -> Option<Verdict> {
+        let transaction = view.open_transaction.clone()?;
+        let stalled_ms = self.history.stalled_ms(view);
+        let waited_ms = stalled_ms.max(view.time_lag_ms)?;
+        if waited_ms <= CURRENT_MS || self.history.is_recent(view, CURRENT_MS) {
+            return None;
+        }
+        let hanging_ms = HANGING_AGE_MIN.as_millis() as i64;
+        let is_hanging = match transaction.is_ongoing {
+            Some(true) => false,
+            // A short transaction with old timestamps can end between two requests.
+            Some(false) => {
+                waited_ms > hanging_ms && (self.facts.commits.is_none() || stalled_ms > Some(CURRENT_MS))
+            }
+            None => stalled_ms > Some(hanging_ms),
+        };
+        let (topic, partition) = (view.topic.clone(), view.partition);
+        Some(if is_hanging {
+            Verdict::Blocked {
+                topic,
+                partition,
+                transaction,
+            }
+        } else {
+            Verdict::Waiting {
+                topic,
+                partition,
+                transaction,
+            }
+        })
+    }
+
+    fn stuck(&self) -> Option<Verdict> {
+        let mut stalls: Vec<(i64, &PartitionView)> = Vec::new();
+        // For each member, the largest lag of a partition in which it has recently advanced through old records.
+        let mut backlogs: HashMap<&Option<String>, i64> = HashMap::new();
+        for &partition in &self.lagging {
+            let stalled_ms = self.stalled_ms(partition);
+            if self.is_overdue(partition) {
+                stalls.push((stalled_ms, partition));
+            } else if !self.is_held(partition)
+                && partition.time_lag_ms > Some(stalled_ms.saturating_add(CURRENT_MS))
+            {
+                let backlog = backlogs.entry(&partition.member).or_default();
+                *backlog = partition.lag.unwrap_or(0).max(*backlog);
+            }
+        }
+        // A slow consumer processes all fetched records of one partition before it turns to the next.
+        stalls.retain(|(_, partition)| {
+            let backlog = backlogs.get(&partition.member);
+            backlog.is_none_or(|backlog| Some(backlog.saturating_mul(BACKLOG_FACTOR)) < partition.lag)
+        });
+        if self.facts.is_learning()
+            && stalls
+                .iter()
+                .all(|(_, partition)| self.facts.is_fetched(partition))
+        {
+            let uncommitted_ms = stalls.iter().map(|(stalled_ms, _)| *stalled_ms).max()?;
+            return Some(Verdict::NotCommitting { uncommitted_ms });
+        }
+        longest_stall(&stalls, |partition| {
+            match (self.facts.is_fetched(partition), self.facts.has_all_fetches) {
+                (true, _) => StallCause::NotCommitting,
+                (false, true) => StallCause::NotFetching,
+                (false, false) => StallCause::Unknown,
+            }
+        })
+    }
+
+    /// Fetches near the log end do not suffice for this verdict, because the client of a slow application prefetches.
+    fn reading(&self) -> Option<Verdict> {
+        let is_growing = self
+            .facts
+            .trend_of_commits()
+            .is_some_and(|trend| trend.lag_change_per_second > 0.0);
+        let is_usual = self.facts.is_learning() || self.facts.commit_interval_ms() > CURRENT_MS;
+        let lag_max = self
+            .behind()
+            .filter_map(|partition| partition.lag)
+            .max()?
+            .unsigned_abs();
+        let awaits_commit = |partition: &PartitionView| {
+            let is_near_end = self
+                .facts
+                .fetch_lags
+                .get(&partition.topic)
+                .is_some_and(|lag| *lag <= lag_max / 2);
+            is_near_end && (self.stalled_ms(partition) > 0 || !self.is_late(partition))
+        };
+        let uncommitted_ms = self.behind().map(|partition| self.stalled_ms(partition)).max()?;
+        (is_usual && !is_growing && uncommitted_ms > 0 && self.behind().all(awaits_commit))
+            .then_some(Verdict::Reading { uncommitted_ms })
+    }
+
+    fn skewed(&self) -> Option<Verdict> {
+        let known = self
+            .group
+            .partitions
+            .iter()
+            .filter(|partition| partition.lag.is_some());
+        let largest = self
+            .behind()
+            .filter(|partition| self.is_late(partition))
+            .max_by_key(|partition| partition.lag)?;
+        let lag = largest.lag.filter(|lag| *lag >= SKEWED_LAG_MIN)?;
+        let lag_percent = (lag as f64 * 100.0 / self.group.known_lag()? as f64) as i64;
+        (known.count() > 1 && lag_percent >= SKEWED_PERCENT).then(|| Verdict::Skewed {
+            topic: largest.topic.clone(),
+            partition: largest.partition,
+            member: largest.member.clone(),
+            lag_percent,
+        })
+    }
 }
 
 fn is_rebalancing(state: GroupState) -> bool {
@@ -210,39 +492,14 @@ fn is_rebalancing(state: GroupState) -> bool {
     )
 }
 
-fn has_unknown_end(partition: &PartitionView) -> bool {
+pub(super) fn has_unknown_end(partition: &PartitionView) -> bool {
     partition.lag.is_none() && partition.end.is_none()
 }
 
-fn blocked(partition: &PartitionView, history: &History<'_>) -> Option<Verdict> {
-    let transaction = partition.open_transaction.as_ref()?;
-    // Short transactions are normal.
-    let waited_ms = history.stalled_ms(partition).max(partition.time_lag_ms)?;
-    (waited_ms > CURRENT_MS && !history.is_recent(partition, CURRENT_MS)).then(|| Verdict::Blocked {
-        topic: partition.topic.clone(),
-        partition: partition.partition,
-        transaction: transaction.clone(),
-    })
-}
-
-fn stuck(group: &GroupView, history: &History<'_>) -> Option<Verdict> {
-    let mut stalls: Vec<(i64, &PartitionView)> = Vec::new();
-    // For each member, the largest lag of a partition in which it has recently advanced through old records.
-    let mut backlogs: HashMap<&Option<String>, i64> = HashMap::new();
-    for partition in &group.partitions {
-        let stalled_ms = history.stalled_ms(partition).unwrap_or(0);
-        if stalled_ms >= STUCK_MS {
-            stalls.push((stalled_ms, partition));
-        } else if partition.time_lag_ms > Some(stalled_ms + CURRENT_MS) {
-            let backlog = backlogs.entry(&partition.member).or_default();
-            *backlog = partition.lag.unwrap_or(0).max(*backlog);
-        }
-    }
-    // A slow consumer processes all fetched records of one partition before it turns to the next.
-    stalls.retain(|(_, partition)| {
-        let backlog = backlogs.get(&partition.member);
-        backlog.is_none_or(|backlog| Some(backlog.saturating_mul(BACKLOG_FACTOR)) < partition.lag)
-    });
+fn longest_stall(
+    stalls: &[(i64, &PartitionView)],
+    cause: impl Fn(&PartitionView) -> StallCause,
+) -> Option<Verdict> {
     let &(stalled_ms, partition) = stalls
         .iter()
         .max_by_key(|(stalled_ms, partition)| (*stalled_ms, partition.lag))?;
@@ -253,151 +510,6 @@ fn stuck(group: &GroupView, history: &History<'_>) -> Option<Verdict> {
         member: partition.member.clone(),
         stalled_ms,
         stuck_partitions: stalls.len(),
+        cause: cause(partition),
     })
-}
-
-fn skewed(group: &GroupView) -> Option<Verdict> {
-    let known = group
-        .partitions
-        .iter()
-        .filter(|partition| partition.lag.is_some());
-    let largest = known.clone().max_by_key(|partition| partition.lag)?;
-    let lag = largest.lag.filter(|lag| *lag >= SKEWED_LAG_MIN)?;
-    let lag_percent = (lag as f64 * 100.0 / group.known_lag()? as f64) as i64;
-    (known.count() > 1 && lag_percent >= SKEWED_PERCENT).then(|| Verdict::Skewed {
-        topic: largest.topic.clone(),
-        partition: largest.partition,
-        member: largest.member.clone(),
-        lag_percent,
-    })
-}
-
-fn explanation(group: &GroupView, diagnosis: &Diagnosis) -> String {
-    let lag = lag_text(group);
-    let rates = diagnosis.trend.map(rates_text).unwrap_or_default();
-    let sentence = match &diagnosis.verdict {
-        Verdict::NoMembers => format!("No consumer has joined the group, and it has {lag}"),
-        Verdict::Rebalancing { rebalances } => rebalances_text(rebalances.as_ref()),
-        Verdict::Blocked {
-            topic,
-            partition,
-            transaction,
-        } => {
-            let (name, offset) = (transaction_text(transaction), transaction.first_offset);
-            format!("The group waits at offset {offset} of {topic}-{partition} for {name}")
-        }
-        Verdict::Throttled { throttle } => {
-            let entity = &throttle.entity;
-            format!("The quota for fetches of {entity} throttles the group, which has {lag}")
-        }
-        Verdict::Stuck {
-            topic,
-            partition,
-            offset,
-            stalled_ms,
-            stuck_partitions,
-            ..
-        } => {
-            let time = duration_text(*stalled_ms);
-            let others = match stuck_partitions.saturating_sub(1) {
-                0 => String::new(),
-                others => format!(", and is also stuck in {}", count(others, "other partition")),
-            };
-            format!(
-                "The group has been at offset {offset} of {topic}-{partition} for at least {time}{others}"
-            )
-        }
-        Verdict::Skewed {
-            topic,
-            partition,
-            lag_percent,
-            ..
-        } => {
-            format!("Partition {topic}-{partition} has {lag_percent} % of the lag")
-        }
-        Verdict::TooSlow => rates,
-        Verdict::CatchingUp => {
-            let time = duration_text(diagnosis.catch_up_ms.unwrap_or_default());
-            format!("{rates}, and catches up in about {time}")
-        }
-        Verdict::Behind => format!("The group has {lag}"),
-        Verdict::Unknown => unknown_text(group),
-        Verdict::Current if diagnosis.known_lag == Some(0) => format!("The group has {lag}"),
-        Verdict::Current => format!("The group is at most {} behind", duration_text(CURRENT_MS)),
-    };
-    sentence + "."
-}
-
-/// Returns the object of "The group has".
-fn lag_text(group: &GroupView) -> String {
-    let Some(lag) = group.known_lag() else {
-        return "an unknown lag".to_owned();
-    };
-    let known = group
-        .partitions
-        .iter()
-        .filter(|partition| partition.lag.is_some());
-    let (known, all) = (known.count(), group.partitions.len());
-    let mut text = match lag {
-        0 => "no unread records".to_owned(),
-        _ => format!("a lag of {}", count(lag as usize, "record")),
-    };
-    if let Some(time_lag_ms) = group.time_lag_ms.filter(|_| lag > 0) {
-        text += &format!(" and {}", duration_text(time_lag_ms));
-    }
-    if known < all {
-        text += &format!(" in {known} of {all} partitions");
-    }
-    text
-}
-
-fn rebalances_text(rebalances: Option<&Rebalances>) -> String {
-    let Some(recent) = rebalances.filter(|recent| recent.count > 0) else {
-        return "The group is assigning partitions to its members".to_owned();
-    };
-    let (number, period) = (count(recent.count, "rebalance"), duration_text(recent.period_ms));
-    let mut text = format!("The group has had {number} in {period}");
-    if let Some(reason) = &recent.last_reason {
-        text += &format!(" (last reason: {reason})");
-    }
-    text
-}
-
-fn transaction_text(transaction: &OpenTransaction) -> String {
-    match (&transaction.transactional_id, transaction.producer_id) {
-        (Some(id), _) => format!("the open transaction of {id}"),
-        (None, Some(id)) => format!("the open transaction of producer {id}"),
-        (None, None) => "an open transaction".to_owned(),
-    }
-}
-
-fn unknown_text(group: &GroupView) -> String {
-    let Some(partition) = group
-        .partitions
-        .iter()
-        .find(|partition| has_unknown_end(partition))
-    else {
-        return "The group has no committed offsets".to_owned();
-    };
-    let reason = partition.lag_error.as_deref().unwrap_or("no end offset");
-    let (name, reason) = (partition.name(), reason.trim_end_matches('.'));
-    format!("The lag of {name} is unknown: {reason}")
-}
-
-fn rates_text(trend: Trend) -> String {
-    let [read, written] = [trend.read_per_second, trend.written_per_second].map(|rate| {
-        let decimals = if rate > 0.0 && rate < 10.0 { 2 } else { 0 };
-        format!("{rate:.decimals$}")
-    });
-    format!("The group reads {read} records/s while {written} are written")
-}
-
-/// Formats a duration in one unit, rounded down: `90 s`, `12 min`, `5 h` or `3 d`.
-pub fn duration_text(duration_ms: i64) -> String {
-    match duration_ms / 1000 {
-        seconds @ ..120 => format!("{seconds} s"),
-        seconds @ 120..7200 => format!("{} min", seconds / 60),
-        seconds @ 7200..172_800 => format!("{} h", seconds / 3600),
-        seconds => format!("{} d", seconds / 86_400),
-    }
 }

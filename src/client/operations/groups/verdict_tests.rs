@@ -125,11 +125,11 @@ fn stuck_needs_unread_records_and_no_commit_for_a_minute() {
 #[test]
 fn the_rates_need_comparable_samples() {
     let behind = group(&[(1000, 4000, Some(HOUR_S))]);
-    let too_slow = "too slow: The group reads 10 records/s while 50 are written.";
+    let falling_behind = "falling behind: The group reads 10 records/s while 50 are written.";
     let catching_up =
         "catching up: The group reads 50 records/s while 0 are written, and catches up in about 60 s.";
     check(&[
-        (&behind, &[sums(20, &[(800, 3000)])], too_slow),
+        (&behind, &[sums(20, &[(800, 3000)])], falling_behind),
         (&behind, &[sums(20, &[(0, 4000)])], catching_up),
         (&behind, &[sums(20, &[(800, 3800)])], "behind"),
         (&behind, &[sums(14, &[(800, 3000)])], "behind"),
@@ -137,7 +137,7 @@ fn the_rates_need_comparable_samples() {
         (
             &behind,
             &[sums(600, &[(0, 4000)]), sums(60, &[(400, 1000)])],
-            too_slow,
+            falling_behind,
         ),
         // The offsets have been reset, the partitions have changed, or the sample is later than the description.
         (&behind, &[sums(20, &[(2000, 3000)])], "behind"),
@@ -164,6 +164,7 @@ fn transaction() -> Option<OpenTransaction> {
         first_offset: 5,
         producer_id: Some(7),
         transactional_id: Some("billing-1".to_owned()),
+        is_ongoing: Some(false),
     })
 }
 
@@ -179,10 +180,11 @@ fn the_first_verdict_that_applies_wins() {
     });
     assert!(text(&group, &samples, &facts).starts_with("throttled: The quota for fetches of user alice"));
     group.partitions[0].open_transaction = transaction();
-    let blocked = "blocked: The group waits at offset 5 of t-0 for the open transaction of billing-1.";
+    let blocked = "blocked: The group waits at offset 5 of t-0 for the open transaction of billing-1, which no coordinator lists.";
     assert_eq!(text(&group, &samples, &facts), blocked);
+    (group.partitions[0].open_transaction, facts.throttle) = (None, None);
     for (count, expected) in [
-        (2, "blocked"),
+        (2, "stuck"),
         (3, "rebalancing: The group has had 3 rebalances in 5 min."),
     ] {
         facts.rebalances = Some(Rebalances {
@@ -193,6 +195,8 @@ fn the_first_verdict_that_applies_wins() {
         assert!(text(&group, &samples, &facts).starts_with(expected));
     }
     (facts.rebalances, group.state) = (None, "Reconciling");
+    assert!(text(&group, &samples, &facts).starts_with("stuck"));
+    group.partitions.remove(0);
     assert!(text(&group, &samples, &facts).starts_with("rebalancing"));
     group.members.clear();
     assert!(text(&group, &samples, &facts).starts_with("no members"));
@@ -207,9 +211,10 @@ fn a_short_transaction_does_not_block() {
     };
     check(&[
         (&waiting(Some(1)), &[], "current"),
-        (&waiting(Some(16)), &[], "blocked"),
+        (&waiting(Some(16)), &[], "waiting"),
+        (&waiting(Some(HOUR_S)), &[], "blocked"),
         (&waiting(None), &[], "behind"),
-        (&waiting(None), &[sample(20, &[(5, 9)])], "blocked"),
+        (&waiting(None), &[sample(20, &[(5, 9)])], "waiting"),
     ]);
 }
 
@@ -257,7 +262,7 @@ fn a_member_that_works_through_another_partition_is_slow_but_not_stuck() {
         (
             &group(&[(5, 900, Some(200)), (300, 900, Some(120))]),
             &earlier,
-            "too slow",
+            "falling behind",
         ),
         (
             &group(&[(5, 900, Some(200)), (700, 900, Some(5))]),
@@ -271,4 +276,18 @@ fn a_member_that_works_through_another_partition_is_slow_but_not_stuck() {
             "stuck",
         ),
     ]);
+}
+
+#[test]
+fn a_former_topic_and_harmless_rebalances_are_no_problem() {
+    let mut group = group(&[(5, 900, Some(HOUR_S)), (7, 7, Some(0))]);
+    (group.partitions[1].topic, group.partitions[1].member) = ("new".to_owned(), Some(String::new()));
+    let facts = BrokerFacts {
+        rebalances: Some(Rebalances {
+            count: 9,
+            ..Rebalances::default()
+        }),
+        ..BrokerFacts::default()
+    };
+    assert!(text(&group, &[sample(90, &[(5, 100)])], &facts).starts_with("current"));
 }

@@ -83,6 +83,8 @@ pub struct PartitionView {
     pub expiry_error: Option<String>,
     /// Whether `retention.bytes` can delete the first unread record before its `expiry`.
     pub has_size_limit: bool,
+    /// Whether the topic is known to be compacted, so that there may be far fewer unread records than `lag`.
+    pub is_compacted: bool,
     /// Set if the group has read everything before this transaction, and nothing of it.
     pub open_transaction: Option<OpenTransaction>,
     /// Time with unread records and without commit progress, as far as the coordinator has observed it. Set by
@@ -110,6 +112,8 @@ pub struct OpenTransaction {
     pub producer_id: Option<i64>,
     /// `None` if the user may not describe the id, a broker does not respond, or no coordinator knows the producer.
     pub transactional_id: Option<String>,
+    /// Whether a coordinator lists the transaction, and will therefore end it. `None` if a request has failed.
+    pub is_ongoing: Option<bool>,
 }
 
 /// Describes a group of any type with its members and its lag in offsets. Reads no records.
@@ -259,6 +263,13 @@ impl GroupView {
     /// Returns whether `retention.bytes` can delete an unread record before `expires_in_ms`.
     pub fn has_size_limit(&self) -> bool {
         self.partitions.iter().any(|partition| partition.has_size_limit)
+    }
+
+    /// Returns whether the lag includes offsets that compaction may have removed.
+    pub fn has_compacted_lag(&self) -> bool {
+        self.partitions
+            .iter()
+            .any(|partition| partition.is_compacted && partition.has_lag())
     }
 
     /// Removes partitions and corrects the totals.

@@ -1,5 +1,6 @@
 //! Cluster health check: finds problems, and the nodes that cannot be stopped safely.
 
+mod causes;
 mod repairs;
 mod replica_states;
 #[cfg(test)]
@@ -57,9 +58,11 @@ pub struct Problem {
     /// The nodes that cause the problem. For partitions, these are the brokers of the missing replicas.
     pub nodes: Vec<i32>,
     pub partitions: Vec<TopicPartition>,
+    /// The problems that this one causes.
+    pub effects: Vec<Problem>,
 }
 
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize)]
 #[cfg_attr(feature = "json-schema", derive(schemars::JsonSchema))]
 #[serde(rename_all = "snake_case")]
 pub enum ProblemKind {
@@ -75,6 +78,8 @@ pub enum ProblemKind {
     /// A write to a log directory does not return.
     HangingDir,
     Maintenance,
+    /// A node in maintenance is stopped or catching up, and its partitions are available.
+    Restarting,
     /// A broker or one of its log directories is being decommissioned.
     Decommissioning,
     ReplicaLimit,
@@ -96,12 +101,19 @@ impl Problem {
             message: message.into(),
             nodes: Vec::from_iter(node),
             partitions: Vec::new(),
+            effects: Vec::new(),
         }
+    }
+
+    /// Returns the message, followed by an indented line for each effect.
+    pub fn text(&self) -> String {
+        let all = [self].into_iter().chain(&self.effects);
+        join(all.map(|problem| &problem.message), "\n    ")
     }
 }
 
 fn messages<S: Serializer>(problems: &[Problem], serializer: S) -> Result<S::Ok, S::Error> {
-    serializer.collect_seq(problems.iter().map(|problem| &problem.message))
+    serializer.collect_seq(problems.iter().map(Problem::text))
 }
 
 /// A node that cannot be stopped now without making partitions or the controller quorum unavailable.
@@ -148,6 +160,7 @@ pub struct State {
 
 impl State {
     pub async fn read(client: &Client) -> Result<Self, ClientError> {
+        let mut directives = visible_directives(client).await?;
         let topics = client.all_topics().await?;
         let names: Vec<&str> = topics.iter().map(|topic| topic.name.as_str()).collect();
         let configs = client.topic_configs(&names, Some(MIN_INSYNC)).await?;
@@ -157,17 +170,38 @@ impl State {
             Some((topic, min_insync.parse().ok()?))
         });
         let min_insync = min_insync.collect();
-        let directives = match read_directives(client).await {
-            // Some hosted clusters do not describe their brokers.
-            Err(ClientError::Api(_)) => BTreeSet::new(),
-            directives => directives?,
-        };
-        Ok(Self {
+        let mut state = Self {
             topics,
             min_insync,
-            directives,
             ..Self::read_nodes(client).await?
-        })
+        };
+        // A maintenance or a reassignment can begin or end between the requests.
+        directives.extend(visible_directives(client).await?);
+        state.directives = directives;
+        if !state
+            .topics
+            .iter()
+            .flat_map(|topic| &topic.partitions)
+            .all(is_in_sync)
+        {
+            state.update_recovered(&client.all_topics().await?);
+        }
+        Ok(state)
+    }
+
+    /// Replaces the partitions that are in sync in the newer metadata.
+    fn update_recovered(&mut self, newer: &[Topic]) {
+        let newer: BTreeMap<&String, &Topic> = newer.iter().map(|topic| (&topic.name, topic)).collect();
+        for topic in &mut self.topics {
+            for partition in &mut topic.partitions {
+                let found = newer
+                    .get(&topic.name)
+                    .and_then(|topic| topic.partition(partition.index));
+                if let Some(found) = found.filter(|found| is_in_sync(found)) {
+                    partition.clone_from(found);
+                }
+            }
+        }
     }
 
     /// Reads everything except `topics`, `min_insync` and `directives`, for a caller that has the metadata.
@@ -284,6 +318,18 @@ impl State {
     }
 }
 
+fn is_in_sync(partition: &Partition) -> bool {
+    partition.leader.is_some() && partition.isr.len() == partition.replicas.len()
+}
+
+async fn visible_directives(client: &Client) -> Result<BTreeSet<Directive>, ClientError> {
+    match read_directives(client).await {
+        // Some hosted clusters do not describe their brokers.
+        Err(ClientError::Api(_)) => Ok(BTreeSet::new()),
+        directives => directives,
+    }
+}
+
 /// Returns the brokers that do not answer a request. A failed broker stays in the ISR until its session has expired.
 async fn unresponsive_brokers(client: &Client, brokers: &[i32]) -> Vec<i32> {
     let check = |id: i32| async move {
@@ -332,24 +378,33 @@ struct Affected {
 }
 
 impl Affected {
-    fn report(self, problems: &mut Vec<Problem>, kind: ProblemKind, what: &str) {
-        let Self { partitions, brokers } = self;
-        if !partitions.is_empty() {
-            problems.push(Problem {
-                kind,
-                message: format!(
-                    "{} {what}: {}",
-                    count(partitions.len(), "partition"),
-                    names(&partitions)
-                ),
-                nodes: Vec::from_iter(brokers),
-                partitions,
-            });
+    fn problem(self, kind: ProblemKind) -> Problem {
+        let what = match kind {
+            ProblemKind::Offline => "offline (no reads and writes)",
+            ProblemKind::UnderMinIsr => {
+                "with fewer in-sync replicas than min.insync.replicas (no writes with acks=all)"
+            }
+            _ => "under-replicated",
+        };
+        let (number, names) = (count(self.partitions.len(), "partition"), names(&self.partitions));
+        Problem {
+            nodes: Vec::from_iter(self.brokers),
+            partitions: self.partitions,
+            ..Problem::new(kind, None, format!("{number} {what}: {names}"))
         }
     }
 }
 
 impl Health {
+    /// Returns a node in maintenance that is stopped or catching up. The cluster is healthy, but lacks redundancy.
+    pub fn restarting_node(&self) -> Option<i32> {
+        let restart = self
+            .warnings
+            .iter()
+            .find(|warning| warning.kind == ProblemKind::Restarting)?;
+        restart.nodes.first().copied()
+    }
+
     pub fn of(state: &State) -> Self {
         let mut problems = Vec::new();
         if state.has_no_controller {
@@ -361,18 +416,29 @@ impl Health {
             let message = format!("Controller {address} is down or cannot be reached from this machine.");
             problems.push(Problem::new(ProblemKind::Controller, None, message));
         }
-        let partitions = check_partitions(state, &mut problems);
         check_brokers(state, &mut problems);
         problems.extend(replica_states::hanging_dirs(state));
+        let causes = causes::by_node(state, &problems);
+        let partitions = check_partitions(state, &causes, &mut problems);
         problems.extend(repairs::damage(&state.repairs));
         problems.extend(repairs::remote_failures(&state.repairs));
         let mut required = replica_states::required_brokers(state);
         if let Some(quorum) = &state.quorum {
-            check_quorum(quorum, state, &mut problems, &mut required);
+            let mut found = Vec::new();
+            check_quorum(quorum, state, &mut found, &mut required);
+            for problem in found {
+                let cause = causes::of_voter(&problem, &causes);
+                causes::attach(&mut problems, problem, cause);
+            }
         }
         let mut warnings = repairs::overdue_scrubs(&state.repairs);
         warnings.extend(repairs::remote_waits(&state.repairs));
         warnings.extend(replica_states::warnings(state));
+        for restart in causes::take_restarts(state, &mut problems) {
+            warnings
+                .retain(|warning| warning.kind != ProblemKind::Maintenance || warning.nodes != restart.nodes);
+            warnings.push(restart);
+        }
         let required_nodes = required
             .into_iter()
             .map(|(id, reason)| RequiredNode { id, reason });
@@ -412,37 +478,49 @@ fn check_brokers(state: &State, problems: &mut Vec<Problem>) {
     }
 }
 
-fn check_partitions(state: &State, problems: &mut Vec<Problem>) -> usize {
-    let (mut offline, mut few, mut behind) = (Affected::default(), Affected::default(), Affected::default());
+fn check_partitions(
+    state: &State,
+    causes: &BTreeMap<i32, ProblemKind>,
+    problems: &mut Vec<Problem>,
+) -> usize {
+    let mut found: BTreeMap<_, Affected> = BTreeMap::new();
     let mut total = 0;
     for topic in &state.topics {
         for partition in &topic.partitions {
             total += 1;
-            let affected = if partition.leader.is_none() {
-                &mut offline
+            let kind = if partition.leader.is_none() {
+                ProblemKind::Offline
             } else if partition.isr.len() < state.min_isr(topic, partition) {
-                &mut few
+                ProblemKind::UnderMinIsr
             } else if partition.isr.len() < state.replication_factor(topic, partition) {
-                &mut behind
+                ProblemKind::UnderReplicated
             } else {
                 continue;
             };
-            affected
-                .partitions
-                .push(TopicPartition::new(topic.name.as_str(), partition.index));
-            let is_missing = |id: &&i32| partition.leader.is_none() || !partition.isr.contains(id);
-            affected
-                .brokers
-                .extend(partition.replicas.iter().filter(is_missing));
+            let name = TopicPartition::new(topic.name.as_str(), partition.index);
+            let is_added = |id: &i32| {
+                state
+                    .reassignments
+                    .get(&name)
+                    .is_some_and(|change| change.adding.contains(id))
+            };
+            let is_missing =
+                |id: &i32| partition.leader.is_none() || !(partition.isr.contains(id) || is_added(id));
+            let missing: Vec<i32> = partition.replicas.iter().copied().filter(is_missing).collect();
+            // A missing replica without a cause is a problem of its own.
+            let explained: Option<Vec<_>> = missing.iter().map(|id| Some((*id, *causes.get(id)?))).collect();
+            let cause = explained
+                .into_iter()
+                .flatten()
+                .min_by_key(|(id, _)| (state.in_maintenance().any(|node| node == *id), *id));
+            let affected = found.entry((kind, cause)).or_default();
+            affected.partitions.push(name);
+            affected.brokers.extend(missing);
         }
     }
-    offline.report(problems, ProblemKind::Offline, "offline (no reads and writes)");
-    few.report(
-        problems,
-        ProblemKind::UnderMinIsr,
-        "with fewer in-sync replicas than min.insync.replicas (no writes with acks=all)",
-    );
-    behind.report(problems, ProblemKind::UnderReplicated, "under-replicated");
+    for ((kind, cause), affected) in found {
+        causes::attach(problems, affected.problem(kind), cause);
+    }
     total
 }
 

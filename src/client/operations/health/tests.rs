@@ -163,20 +163,20 @@ fn everything_that_is_wrong_is_reported() {
         ..State::default()
     });
     assert!(!health.healthy);
-    let messages: Vec<&str> = health.problems.iter().map(|problem| &*problem.message).collect();
     assert_eq!(
-        messages,
+        kinds(&health.problems),
+        [ProblemKind::Fenced, ProblemKind::UnwritableDir]
+    );
+    assert_eq!(
+        Vec::from_iter(health.problems[0].text().lines().map(str::trim)),
         [
+            "Broker 3 is fenced: the controller receives no heartbeats from it.",
             "1 partition offline (no reads and writes): a-0",
             "1 partition with fewer in-sync replicas than min.insync.replicas (no writes with acks=all): c-0",
             "1 partition under-replicated: b-0",
-            "Broker 3 is fenced: the controller receives no heartbeats from it.",
-            "The log directory /data of broker 2 is full or has failed.",
             "Controller 3 is down or lags behind the active controller 1.",
         ]
     );
-    let nodes: Vec<&[i32]> = health.problems.iter().map(|problem| &*problem.nodes).collect();
-    assert_eq!(nodes, [[3], [3], [3], [3], [2], [3]]);
     assert_eq!(required(&health), [1, 2]);
 }
 
@@ -330,4 +330,27 @@ fn a_wait_of_tiered_storage_is_a_warning_until_an_attempt_fails() {
         let mut all = health.problems.iter().chain(&health.warnings);
         assert!(all.all(|found| found.nodes == [1] && found.message.ends_with("t-0 waits")));
     }
+}
+
+#[test]
+fn a_restart_in_maintenance_hides_no_other_problem() {
+    let with = |other: Topic| {
+        let health = Health::of(&State {
+            topics: vec![topic("a", Some(1), &[1, 2, 3], &[1, 2]), other],
+            fenced: vec![3],
+            directives: [Directive::Maintenance(3)].into(),
+            quorum: Some(quorum(&[90_000, 90_000, 10_000])),
+            ..State::default()
+        });
+        (kinds(&health.problems), health.restarting_node())
+    };
+    assert_eq!(with(topic("b", Some(1), &[1], &[1])), (vec![], Some(3)));
+    assert_eq!(
+        with(topic("b", Some(1), &[1, 2, 3], &[1])),
+        (vec![ProblemKind::UnderReplicated], Some(3))
+    );
+    assert_eq!(
+        with(topic("b", None, &[3], &[3])),
+        (vec![ProblemKind::Fenced], None)
+    );
 }

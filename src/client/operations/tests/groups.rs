@@ -162,7 +162,7 @@ async fn markers_and_aborted_records_are_no_lag_but_an_open_transaction_blocks()
     assert_eq!(lag_and_hours(&view), (Some(6), Some(2)));
     view.members.push(MemberView::default());
     let verdict = groups::diagnose(&view, &[], &BrokerFacts::default()).verdict;
-    let Verdict::Blocked { transaction, .. } = verdict else {
+    let Verdict::Waiting { transaction, .. } = verdict else {
         panic!("{verdict:?}");
     };
     assert_eq!(

@@ -10,6 +10,7 @@ use ottla_base::Uuid;
 
 use super::Connection;
 use crate::counters::{Counts, TopicCounts};
+use crate::refetches::Refetches;
 use crate::telemetry::{PushedMetrics, TELEMETRY_INSTANCES_MAX};
 use crate::{Application, ClientFlags, ClientInstance, DAY_MS, Reads, SAMPLE_INTERVAL_MS, Telemetry, Writes};
 
@@ -22,6 +23,22 @@ const MINUTE_MS: i64 = 60_000;
 const EXPIRY_INTERVAL_MS: i64 = 10 * MINUTE_MS;
 /// Values of `compression.type`, in the order of their codes in a batch.
 const CODECS: [&str; 5] = ["none", "gzip", "snappy", "lz4", "zstd"];
+/// Errors that accompany the change of a leader or a coordinator, and that clients retry. The batches in flight behind a
+/// rejected one are out of order. Old Produce versions report an unavailable coordinator as NOT_ENOUGH_REPLICAS.
+const RETRIED: [&str; 12] = [
+    "CONCURRENT_TRANSACTIONS",
+    "COORDINATOR_LOAD_IN_PROGRESS",
+    "COORDINATOR_NOT_AVAILABLE",
+    "FENCED_LEADER_EPOCH",
+    "LEADER_NOT_AVAILABLE",
+    "NOT_COORDINATOR",
+    "NOT_ENOUGH_REPLICAS",
+    "NOT_LEADER_OR_FOLLOWER",
+    "OFFSET_NOT_AVAILABLE",
+    "OUT_OF_ORDER_SEQUENCE_NUMBER",
+    "REPLICA_NOT_AVAILABLE",
+    "UNKNOWN_LEADER_EPOCH",
+];
 
 /// Principal and client id.
 type Key = (Option<String>, Option<String>);
@@ -73,6 +90,8 @@ struct TopicRow {
     counts: TopicCounts,
     /// Time of the last successful write or read.
     succeeded_ms: i64,
+    last_error_ms: Option<i64>,
+    refetches: Refetches,
     bytes: Rate,
     records: Rate,
 }
@@ -94,6 +113,15 @@ impl Table {
         row.instances.retain(|instance| *instance != connection.instance);
         row.instances.truncate(LATEST_INSTANCES_MAX - 1);
         row.instances.push_front(connection.instance.clone());
+    }
+
+    pub fn restart_rates(&mut self, now_ms: i64) {
+        for row in self.rows.values_mut() {
+            for topic in row.writes.values_mut().chain(row.reads.values_mut()) {
+                (topic.bytes, topic.records) = Default::default();
+                topic.first_seen_ms = now_ms;
+            }
+        }
     }
 
     pub fn add(&mut self, connection: &Connection, counts: Counts, now_ms: i64) {
@@ -293,7 +321,11 @@ impl TopicRow {
         sums.bytes += counts.bytes;
         sums.records += counts.records;
         sums.duplicates += counts.duplicates;
+        self.refetches.add(counts.farthest, counts.lag_max, now_ms);
         for (error, count) in counts.errors {
+            if !RETRIED.contains(&error) {
+                self.last_error_ms = Some(now_ms);
+            }
             *sums.errors.entry(error).or_default() += count;
         }
         self.bytes.add(counts.bytes, now_ms);
@@ -322,7 +354,9 @@ impl TopicRow {
             is_idempotent: counts.settings.contains(ClientFlags::IDEMPOTENT),
             is_transactional: counts.settings.contains(ClientFlags::TRANSACTIONAL),
             duplicates: counts.duplicates,
-            errors: self.errors(),
+            errors: self.errors(false),
+            last_error_ms: self.last_error_ms,
+            retries: self.errors(true),
         }
     }
 
@@ -339,7 +373,10 @@ impl TopicRow {
             is_share_group: self.counts.settings.contains(ClientFlags::SHARE_GROUP),
             lag_max: (!isolation.is_empty()).then_some(self.counts.lag_max),
             isolation,
-            errors: self.errors(),
+            errors: self.errors(false),
+            last_error_ms: self.last_error_ms,
+            retries: self.errors(true),
+            refetches: self.refetches.confirmed(now_ms),
         }
     }
 
@@ -351,8 +388,9 @@ impl TopicRow {
         used.map(|(_, value)| value).collect()
     }
 
-    fn errors(&self) -> BTreeMap<String, u64> {
+    fn errors(&self, is_retried: bool) -> BTreeMap<String, u64> {
         let errors = self.counts.errors.iter();
+        let errors = errors.filter(|(name, _)| RETRIED.contains(name) == is_retried);
         errors.map(|(name, count)| ((*name).to_owned(), *count)).collect()
     }
 }

@@ -40,7 +40,7 @@ fn open_and_closed_connections_form_one_application() {
     second.record_request(0, 13);
     second.record_write(TOPIC, 50, 1, ClientFlags::ACKS_ALL | ClientFlags::codec(0));
     second.record_write_error(TOPIC, ErrorCode::MessageTooLarge);
-    second.record_read(TOPIC, 30, 5, ClientFlags::READ_COMMITTED);
+    second.record_read(TOPIC, (0, 0), 30, 5, ClientFlags::READ_COMMITTED);
     second.record_group("g");
     clients.close(first_id, &name, START_MS);
     let [shop] = &applications(&mut clients, START_MS)[..] else {
@@ -127,4 +127,31 @@ fn telemetry_is_kept_for_the_latest_instances() {
     assert_eq!((telemetry.len(), telemetry[0].client_id.as_str()), (16, "shop-1"));
     let retries = [0, 1].map(|at| telemetry[at].metrics["producer.record.retry.total"]);
     assert_eq!(retries, [14.0, 7.0]);
+}
+
+#[test]
+fn errors_of_a_leader_change_are_retries() {
+    let mut clients = Clients::default();
+    let (_, counters) = open(&mut clients, "User:a", "shop");
+    counters.record_write_error(TOPIC, ErrorCode::MessageTooLarge);
+    clients.collect(&name, START_MS);
+    counters.record_write_error(TOPIC, ErrorCode::NotLeaderOrFollower);
+    let writes = &applications(&mut clients, START_MS + 1)[0].writes[0];
+    assert_eq!((writes.errors.len(), writes.last_error_ms), (1, Some(START_MS)));
+    assert_eq!(writes.retries["NOT_LEADER_OR_FOLLOWER"], 1);
+}
+
+#[test]
+fn only_fetches_with_records_count_as_repeated() {
+    for (bytes, expected) in [(10, 1), (0, 0)] {
+        let mut clients = Clients::default();
+        let (_, counters) = open(&mut clients, "User:a", "shop");
+        for lag in 1..=3 {
+            counters.record_read(TOPIC, (2, 7), bytes, lag, ClientFlags::READ_COMMITTED);
+        }
+        assert_eq!(
+            applications(&mut clients, START_MS)[0].reads[0].refetches.len(),
+            expected
+        );
+    }
 }

@@ -82,7 +82,7 @@ impl Sampler {
             collect_rebalances(node).await;
             let offsets = timeout(GROUPS_WAIT_MAX, group_offsets(node, &traffic.groups, is_complete)).await;
             let offsets = offsets.unwrap_or_default();
-            record_progress(node, &traffic.groups, &offsets);
+            record_progress(node, &traffic.groups, &offsets).await;
             record(node, Subject::Group, groups(node, &traffic.groups, offsets));
         }
     }
@@ -201,7 +201,19 @@ async fn group_offsets(
     groups
 }
 
-fn record_progress(node: &Node, active: &HashMap<String, u64>, offsets: &BTreeMap<String, Vec<GroupOffset>>) {
+async fn record_progress(
+    node: &Node,
+    active: &HashMap<String, u64>,
+    offsets: &BTreeMap<String, Vec<GroupOffset>>,
+) {
+    let lagging = {
+        let of_active = offsets.iter().filter(|(id, _)| active.contains_key(*id));
+        let lagging = of_active
+            .flat_map(|(_, offsets)| offsets)
+            .filter(|offset| offset.lag() > Some(0));
+        lagging.map(GroupOffset::topic_partition).collect()
+    };
+    let stable = node.end_offsets.stable(&node.image.load_full(), lagging).await;
     let now_ms = node.clock.now_ms();
     let mut progress = node.activity.progress.lock();
     progress.expire(now_ms);
@@ -212,6 +224,7 @@ fn record_progress(node: &Node, active: &HashMap<String, u64>, offsets: &BTreeMa
                 partition: offset.partition,
                 offset: offset.offset,
                 end: offset.log_end?,
+                stable: stable.get(&offset.topic_partition()).copied(),
             })
         });
         progress.record(id, &Vec::from_iter(positions), now_ms);

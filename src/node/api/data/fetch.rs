@@ -263,6 +263,7 @@ impl Fetch {
             let lag = u64::try_from(end.saturating_sub(partition.fetch_offset)).unwrap_or(0);
             counters.record_read(
                 replica.id().topic_id,
+                (partition.key.index, partition.fetch_offset),
                 result.read.records_bytes() as u64,
                 lag,
                 isolation,

@@ -30,7 +30,7 @@ impl GroupOffset {
         Some(self.log_end?.saturating_sub(done).max(0))
     }
 
-    fn topic_partition(&self) -> TopicPartition {
+    pub(crate) fn topic_partition(&self) -> TopicPartition {
         TopicPartition::new(self.topic.clone(), self.partition)
     }
 }

@@ -155,6 +155,7 @@ impl Fetch {
         } else if let Some(counters) = self.ctx.counters() {
             counters.record_read(
                 id.topic_id,
+                (id.partition, 0),
                 partition.records_bytes() as u64,
                 0,
                 ClientFlags::SHARE_GROUP,

@@ -41,7 +41,10 @@ pub async fn await_recovery(cluster: &Cluster) {
         write_to_all_partitions(None).await?;
 
         let health = Health::of(&State::read(&client).await?);
-        ensure!(health.healthy, "the health check reports {:?}", health.problems);
+        ensure!(
+            health.healthy && health.restarting_node().is_none(),
+            "the health check reports {health:?}"
+        );
         let quorum = client.describe_quorum().await?;
         for node in cluster.nodes() {
             let mut replicas = quorum
@@ -142,8 +145,9 @@ pub async fn check_without(cluster: &Cluster, absent: &Node) -> Result<()> {
         .filter(|partition| partition.replicas.contains(&absent.id))
         .collect();
     let is_missed = !hosted.is_empty() || absent.is_voter.get();
+    let health = Health::of(&state);
     ensure!(
-        !(is_missed && Health::of(&state).healthy),
+        !(is_missed && health.healthy && health.restarting_node().is_none()),
         "the health check passes without {}",
         absent.name
     );

@@ -24,6 +24,8 @@ use crate::router::{Access, Call, Omission, Route};
 /// Maximum number of topics that a row of the list names, and of refusals beside an application or a topic.
 const NAMED_TOPICS_MAX: usize = 3;
 const REFUSALS_MAX: usize = 20;
+/// An error or a refusal is a problem for this long.
+const RECENT_MS: i64 = 600_000;
 const SEARCH_WAIT_MAX: Duration = Duration::from_secs(1);
 
 pub fn routes() -> Vec<Route> {
@@ -90,6 +92,11 @@ struct Row {
     reads: Traffic,
     /// Failed batches and fetches.
     errors: u64,
+    last_error_ms: Option<i64>,
+    /// Batches and fetches that the client had to repeat, usually after a leader change.
+    retries: u64,
+    /// Whether an ACL has refused the application in the last 10 minutes, and still would.
+    is_refused: bool,
     throttle_ms: u64,
     hints: Vec<Hint>,
     last_seen_ms: i64,
@@ -121,20 +128,31 @@ impl Traffic {
 }
 
 impl Row {
-    fn new(one: ApplicationWithHints, paging: &Paging<Column>) -> Self {
+    fn new(one: ApplicationWithHints, is_refused: bool, paging: &Paging<Column>) -> Self {
         let (writes, reads) = (one.application.writes.iter(), one.application.reads.iter());
-        let errors = writes
+        let failures = writes
             .clone()
-            .map(|row| &row.errors)
-            .chain(reads.clone().map(|row| &row.errors));
+            .map(|row| (&row.errors, &row.retries, row.last_error_ms))
+            .chain(
+                reads
+                    .clone()
+                    .map(|row| (&row.errors, &row.retries, row.last_error_ms)),
+            );
         Self {
             identity: Identity::of(&one.application),
             open_connections: one.application.open_connections,
             writes: Traffic::new(writes.map(|row| (&row.topic, row.bytes_per_second)), paging),
             reads: Traffic::new(reads.map(|row| (&row.topic, row.bytes_per_second)), paging),
-            errors: errors
-                .flat_map(|errors| errors.values().copied())
+            errors: failures
+                .clone()
+                .flat_map(|(errors, ..)| errors.values().copied())
                 .fold(0, u64::saturating_add),
+            retries: failures
+                .clone()
+                .flat_map(|(_, retries, _)| retries.values().copied())
+                .fold(0, u64::saturating_add),
+            last_error_ms: failures.filter_map(|(.., time_ms)| time_ms).max(),
+            is_refused,
             throttle_ms: one.application.throttle_ms,
             hints: one.hints,
             last_seen_ms: one.application.last_seen_ms,
@@ -152,14 +170,21 @@ impl Row {
         paging.matches("") || names.any(|name| paging.matches(name))
     }
 
-    fn sort_key(&self, column: Column) -> Option<SortKey> {
+    fn sort_key(&self, column: Column, since_ms: i64) -> Option<SortKey> {
         Some(match column {
             Column::Name => SortKey::Text(self.identity.client_id.as_ref()?.to_lowercase()),
             Column::Writes => SortKey::Long(self.writes.bytes_per_second.ceil() as i64),
             Column::Reads => SortKey::Long(self.reads.bytes_per_second.ceil() as i64),
             Column::Problems => {
-                let kinds = usize::from(self.throttle_ms > 0) + self.hints.len();
-                SortKey::Count((self.errors as usize).saturating_add(kinds))
+                let has_warning = self.throttle_ms > 0 || !self.hints.is_empty();
+                let by_urgency = [
+                    true,
+                    self.errors > 0,
+                    has_warning,
+                    self.last_error_ms >= Some(since_ms),
+                    self.is_refused,
+                ];
+                SortKey::Count(by_urgency.iter().rposition(|applies| *applies)?)
             }
             Column::LastSeen => SortKey::Long(self.last_seen_ms),
         })
@@ -191,10 +216,13 @@ async fn list(call: Call, query: ListQuery) -> Result<Page<Row>, Error> {
     let wanted = Query {
         applications: true,
         rebalances: true,
+        refusals: true,
         ..Query::default()
     };
     let (activity, omissions) = call.activity(&call.client().await?, &wanted).await?;
-    call.blocking(move |_| {
+    call.blocking(move |call| {
+        let since_ms = call.ctx.now_ms() - RECENT_MS;
+        let denied = BTreeSet::from_iter(refusals::denied_applications(call, activity.refusals, since_ms));
         let (applications, paging) = (activity.applications.into_iter(), &query.paging);
         let selected = applications.filter(|ApplicationWithHints { application, .. }| {
             (query.principal.is_none() || application.principal == query.principal)
@@ -204,9 +232,17 @@ async fn list(call: Call, query: ListQuery) -> Result<Page<Row>, Error> {
                     .is_none_or(|id| has_client_id(application, id))
         });
         let rows = selected
-            .map(|one| Row::new(one, paging))
+            .map(|one| {
+                let key = (
+                    one.application.principal.clone(),
+                    one.application.client_id.clone(),
+                );
+                Row::new(one, denied.contains(&key), paging)
+            })
             .filter(|row| row.matches(paging));
-        let page = paging.page(rows.collect(), |row: &Row| row.sort_key(paging.column()));
+        let page = paging.page(rows.collect(), |row: &Row| {
+            row.sort_key(paging.column(), since_ms)
+        });
         Page { omissions, ..page }
     })
     .await

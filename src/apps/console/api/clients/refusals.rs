@@ -51,6 +51,26 @@ impl RefusalRow {
     }
 }
 
+/// Returns the principal and the client id of the applications that an ACL has refused since `since_ms`, and still would.
+pub(super) fn denied_applications(
+    call: &Call,
+    refusals: Vec<BrokerRefusal>,
+    since_ms: i64,
+) -> Vec<(Option<String>, Option<String>)> {
+    let recent = refusals
+        .into_iter()
+        .map(|one| one.refusal)
+        .filter(|refusal| refusal.last_ms >= since_ms);
+    // A user with few permissions causes refusals by browsing the console.
+    let denied = recent.filter(|refusal| {
+        refusal.client.client_id.as_deref() != Some("ottla-console")
+            && is_allowed_now(call, refusal) == Some(false)
+    });
+    denied
+        .map(|refusal| (refusal.client.principal, refusal.client.client_id))
+        .collect()
+}
+
 fn is_allowed_now(call: &Call, Refusal { client, cause, .. }: &Refusal) -> Option<bool> {
     let Cause::Acl {
         operation,

@@ -1,10 +1,15 @@
 //! The check of `ottla cluster health`, with the topics from the metadata of this node.
 
+use std::collections::BTreeSet;
+
 use ottla_api::authorizer::Operation::{Describe, DescribeConfigs};
 use ottla_api::authorizer::Resource;
 use ottla_api::configs::{dynamic_configs, effective};
+use ottla_base::TopicPartition;
+use ottla_client::Reassignment;
 use ottla_client_operations::balancer::directives;
 use ottla_client_operations::health::{Health, Problem, ProblemKind, RequiredNode, State};
+use ottla_config::balancer::Directive;
 use ottla_config::{Settings, keys};
 use ottla_metadata::image::ConfigResource;
 use serde::Serialize;
@@ -47,9 +52,13 @@ struct ProblemRow {
     partitions: usize,
     topics: Vec<String>,
     more_topics: usize,
+    /// The problems that this one causes.
+    effects: Vec<ProblemRow>,
 }
 
 async fn check(call: Call, _: NoInput) -> Result<Checked, Error> {
+    // A maintenance can end while the nodes are checked.
+    let directives = visible_directives(&call);
     // Without the permission, each request would be logged as a denial, and would appear as a refused client.
     let state = if call.allows_on_cluster(Describe) {
         State::read_nodes(&call.client().await?).await?
@@ -66,7 +75,15 @@ async fn check(call: Call, _: NoInput) -> Result<Checked, Error> {
             ..State::default()
         }
     };
-    call.blocking(move |call| evaluate(call, state)).await
+    call.blocking(move |call| evaluate(call, State { directives, ..state }))
+        .await
+}
+
+fn visible_directives(call: &Call) -> BTreeSet<Directive> {
+    if !call.allows_on_cluster(DescribeConfigs) {
+        return BTreeSet::new();
+    }
+    directives(&own_configs(call).into_iter().collect(), call.ctx.now_ms())
 }
 
 fn evaluate(call: &Call, mut state: State) -> Checked {
@@ -91,8 +108,20 @@ fn evaluate(call: &Call, mut state: State) -> Checked {
             .remote_topics
             .retain(|remote| call.allows(Describe, Resource::Topic, &remote.topic));
     }
-    if call.allows_on_cluster(DescribeConfigs) {
-        state.directives = directives(&own_configs(call).into_iter().collect(), call.ctx.now_ms());
+    state.directives.extend(visible_directives(call));
+    // The reassignments must be of the same time as the ISRs.
+    state.reassignments.clear();
+    for topic in image.topics.iter() {
+        for (index, partition) in topic.partitions.iter().filter(|(_, one)| !one.adding.is_empty()) {
+            let change = Reassignment {
+                replicas: partition.replicas.clone(),
+                adding: partition.adding.clone(),
+                removing: partition.removing.clone(),
+            };
+            state
+                .reassignments
+                .insert(TopicPartition::new(topic.name.clone(), *index), change);
+        }
     }
     let health = Health::of(&state);
     Checked {
@@ -122,6 +151,7 @@ impl From<Problem> for ProblemRow {
             topics: topics.into_iter().take(TOPICS_MAX).map(str::to_owned).collect(),
             message: problem.message,
             nodes: problem.nodes,
+            effects: problem.effects.into_iter().map(Self::from).collect(),
         }
     }
 }

@@ -22,7 +22,7 @@ pub fn routes() -> Vec<Route> {
     let mut routes = vec![
         Route::get(
             "groups",
-            "List groups with their lag and verdict",
+            "List groups with their lag and status",
             Survey::access(),
             list,
         ),
@@ -42,6 +42,8 @@ struct Summary {
     members: Option<usize>,
     topics: Vec<String>,
     lag: Option<i64>,
+    /// Whether `lag` includes offsets that compaction may have removed.
+    has_compacted_lag: bool,
     time_lag_ms: Option<i64>,
     expires_in_ms: Option<i64>,
     /// Whether `retention.bytes` can delete unread records before `expires_in_ms`.
@@ -65,6 +67,7 @@ impl Summary {
             members: Some(view.members.len()),
             topics: view.topics().into_iter().map(str::to_owned).collect(),
             lag: view.committed_lag(),
+            has_compacted_lag: view.has_compacted_lag(),
             time_lag_ms: view.time_lag_ms,
             expires_in_ms: view.expires_in_ms,
             has_size_limit: view.has_size_limit(),

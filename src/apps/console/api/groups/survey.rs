@@ -100,12 +100,13 @@ pub(super) fn figures_access<I: 'static>() -> Access<I> {
 pub(super) fn severity(verdict: &Verdict) -> usize {
     match verdict {
         Verdict::Stuck { .. } | Verdict::Blocked { .. } => 0,
-        Verdict::TooSlow
+        Verdict::FallingBehind
+        | Verdict::NotCommitting { .. }
         | Verdict::Throttled { .. }
-        | Verdict::Rebalancing { .. }
+        | Verdict::Rebalancing { rebalances: Some(_) }
         | Verdict::Skewed { .. } => 1,
-        Verdict::Behind | Verdict::CatchingUp => 2,
-        Verdict::Current => 3,
+        Verdict::Behind | Verdict::CatchingUp | Verdict::Waiting { .. } | Verdict::Rebalancing { .. } => 2,
+        Verdict::Current | Verdict::Reading { .. } => 3,
         Verdict::Unknown => 4,
         Verdict::NoMembers => 5,
     }

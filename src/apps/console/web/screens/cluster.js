@@ -14,11 +14,12 @@ function Figures({ brokers, controller, partitions, moving }) {
   const sum = (/** @type {"out_of_sync" | "electable" | "replicas"} */ field) =>
     brokers.reduce((total, broker) => total + broker[field], 0);
   const fenced = brokers.filter(({ state }) => state === "fenced").length;
+  const hasFailure = brokers.some(({ state, directives }) => state === "fenced" && !directives?.maintenance_until_ms);
   const racks = new Set(brokers.map(({ rack }) => rack).filter(Boolean)).size;
   const [behind, electable] = [sum("out_of_sync"), sum("electable")];
   const placement = racks ? `In ${plural(racks, "rack")}` : "No racks";
   return html`<${Stats}>
-    <${Stat} label="Brokers" tone=${fenced ? "bad" : undefined} detail=${fenced ? `${fenced} fenced` : placement}>
+    <${Stat} label="Brokers" tone=${hasFailure ? "bad" : undefined} detail=${fenced ? `${fenced} fenced` : placement}>
       ${fenced ? `${brokers.length - fenced} of ${brokers.length}` : brokers.length}<//>
     <${Stat} label="Active controller" tone=${controller === null ? "bad" : undefined} detail="Leader of the quorum">
       ${controller === null ? "None" : `Node ${controller}`}<//>

@@ -11,7 +11,17 @@ import { Icon } from "../ui/icon.js";
 import { PageHeader, Stat, Stats } from "../ui/page.js";
 import { Count, Duration, Unknown } from "../ui/value.js";
 import { DeleteGroup, DeleteOffsets, ResetOffsets, skipAction, SkipRecord } from "./group/changes.js";
-import { Absent, expiresSoon, hasTopics, LagChange, TimeLag, Verdict, verdictOf } from "./group/summary.js";
+import {
+  Absent,
+  expiresSoon,
+  hasTopics,
+  keepsUp,
+  Lag,
+  LagChange,
+  TimeLag,
+  Verdict,
+  verdictOf,
+} from "./group/summary.js";
 import { Members, Partitions, Rebalances, recordLink } from "./group/tables.js";
 
 /**
@@ -24,18 +34,19 @@ const CHARTS = [
   { title: "Lag in records", metrics: { group_lag: "Lag" }, marks: { group_rebalances: "Rebalance" } },
   {
     title: "Records per second",
-    metrics: { group_end_offsets: "Written", group_committed_offsets: "Read" },
+    metrics: { group_end_offsets: "Written", group_committed_offsets: "Committed" },
     format: perSecond,
   },
 ];
 
 /** @type {Lookup<Api.Diagnosis["verdict"], string>} */
 const ADVICE = {
-  stuck: "Consumers often fail on one record and retry it forever.",
-  blocked: "Consumers with read_committed continue when the transaction commits or aborts.",
+  reading: "The lag counts from the last commit, so it includes records that the consumers have already fetched.",
+  not_committing: "Either the application commits this rarely, or it hangs while its client prefetches.",
+  blocked: "Consumers with read_committed cannot continue until the transaction is aborted.",
+  waiting: "Consumers with read_committed continue when the transaction commits or aborts.",
   rebalancing: "Frequent rebalances mean that members restart, or exceed max.poll.interval.ms.",
   skewed: "A frequent key or one slow member is the usual cause.",
-  too_slow: "More members help as long as there are more partitions than members.",
 };
 
 const UNSAMPLED =
@@ -47,6 +58,37 @@ const hasKafkaCoordinator = (/** @type {Details} */ { omissions, coordinator }) 
 const denial = (/** @type {Details} */ { group, operations }, /** @type {"Read" | "Delete"} */ operation) =>
   !operations.includes(operation.toLowerCase()) && `You lack the permission ${operation} on group ${group.name}.`;
 
+/** Returns false if several partitions have stopped, and nothing points to one of their records. */
+const suspectsRecord = (/** @type {Api.Diagnosis} */ diagnosis) =>
+  diagnosis.verdict === "stuck" && (diagnosis.cause === "refetching" || diagnosis.stuck_partitions === 1);
+
+function scalingAdvice(/** @type {Details} */ { members, partitions }) {
+  const assigned = partitions.filter(({ member }) => member !== null).length;
+  if (assigned === 0) return undefined;
+  const size = `The group has ${plural(members.length, "member")} for ${plural(assigned, "partition")}`;
+  return assigned > members.length
+    ? `${size}, so more members can share the work.`
+    : `${size}, so more members would be idle. Process records faster, or add partitions and members.`;
+}
+
+function adviceFor(/** @type {Details} */ details) {
+  const { diagnosis } = details.group;
+  switch (diagnosis.verdict) {
+    case "stuck":
+      return suspectsRecord(diagnosis)
+        ? "The application may fail on this record. Check its log."
+        : "Several partitions have stopped. Check the application and the services that it depends on.";
+    case "falling_behind":
+      return scalingAdvice(details);
+    case "behind":
+      return hasKafkaCoordinator(details) && UNSAMPLED;
+    case "rebalancing":
+      return diagnosis.rebalances && ADVICE.rebalancing;
+    default:
+      return ADVICE[diagnosis.verdict];
+  }
+}
+
 /** The links and buttons that lead from a verdict to its cause. */
 function nextSteps(/** @type {Details} */ details) {
   const { diagnosis } = details.group;
@@ -55,10 +97,12 @@ function nextSteps(/** @type {Details} */ details) {
   switch (diagnosis.verdict) {
     case "stuck": {
       const { topic, partition, offset } = diagnosis;
+      if (!suspectsRecord(diagnosis)) return undefined;
       return html`${link(recordLink(topic, partition, offset), "Open the record", "search")}
         <${Action} id=${skipAction(topic, partition, offset)} icon="skip" text="Skip the record"
           denied=${denial(details, "Read")} />`;
     }
+    case "waiting":
     case "blocked": {
       const { topic, partition, transaction } = diagnosis;
       return html`${link(href(["cluster", "transactions"]), "Show open transactions", "clock")}
@@ -79,7 +123,7 @@ function Explanation(details) {
   const { label, tone } = verdictOf(group);
   const member = members.find((member) => member.id === id);
   const steps = nextSteps(details);
-  const advice = verdict === "behind" && hasKafkaCoordinator(details) ? UNSAMPLED : ADVICE[verdict];
+  const advice = adviceFor(details);
   return html`<${Notice} tone=${tone} title=${tone && `${label}.`}>
     ${explanation}${member && ` The partition is assigned to ${member.client_id} on ${member.host}.`}
     ${advice && html`<p class="soft">${advice}</p>`}
@@ -89,7 +133,7 @@ function Explanation(details) {
 
 /** @param {Details} details */
 function Retention({ group, partitions }) {
-  const tone = Number(group.deleted) > 0 ? "bad" : expiresSoon(group) ? "warn" : undefined;
+  const tone = Number(group.deleted) > 0 ? "bad" : expiresSoon(group) && !keepsUp(group) ? "warn" : undefined;
   /** @type {(value: Children, detail?: string) => Children} */
   const stat = (value, detail) => html`<${Stat} label="Until retention" detail=${detail} tone=${tone}>${value}<//>`;
   if (tone === "bad") return stat("Passed", `${plural(group.deleted ?? 0, "unread record")} deleted`);
@@ -108,15 +152,16 @@ function Figures(details) {
   const { group, partitions, dead_letters: deadLetters } = details;
   const { verdict, trend, catch_up_ms: catchUpMs, known_lag: knownLag, unknown_partitions: unknown } = group.diagnosis;
   const known = `${integer(partitions.length - unknown)} of ${plural(partitions.length, "partition")}`;
-  const records = group.type === "share" ? "Unread or in flight" : "Unread records";
+  const records =
+    group.type === "share" ? "Unread or in flight" : verdict === "reading" ? "Uncommitted records" : "Unread records";
   const lagDetail = group.lag === null && knownLag !== null ? `${compact(knownLag)} in ${known}` : records;
   const reason = partitions.find((partition) => partition.time_lag_error)?.time_lag_error;
   const rates = trend && `${rate(trend.written_per_second)} written, ${rate(trend.read_per_second)} read`;
-  const trendDetail = catchUpMs && verdict !== "current" ? `Catches up in ${duration(catchUpMs)}` : rates;
+  const trendDetail = catchUpMs && !keepsUp(group) ? `Catches up in ${duration(catchUpMs)}` : rates;
   const queue = deadLetters?.topic && html`<a href=${href(["topics", deadLetters.topic])}>${deadLetters.topic}</a>`;
   return html`<${Stats}>
-    <${Stat} label="Lag" detail=${lagDetail}><${Count} value=${group.lag} /><//>
-    <${Stat} label="Time lag" detail=${reason ? `Unknown: ${reason}` : "Age of the oldest unread record"}>
+    <${Stat} label="Lag" detail=${lagDetail}><${Lag} value=${group.lag} isCompacted=${group.has_compacted_lag} /><//>
+    <${Stat} label="Time lag" detail=${reason ? `Unknown: ${reason}` : `Age of the oldest ${verdict === "reading" ? "uncommitted" : "unread"} record`}>
       <${TimeLag} ms=${group.time_lag_ms} /><//>
     <${Stat} label="Trend" detail=${trendDetail}><${LagChange} group=${group} /><//>
     <${Retention} ...${details} />

@@ -32,7 +32,7 @@ const READS = [
   { label: "Behind the log end", isNumeric: true, cell: (row) => html`<${Count} value=${row.lag_max} />` },
   { label: "Isolation", cell: (row) => (row.is_share_group ? "set by the share group" : row.isolation.join(", ")) },
   { label: "Last fetch", isOptional: true, cell: (row) => html`<${Ago} ms=${row.last_seen_ms} />` },
-  { label: "Errors", isWide: true, cell: (row) => html`<${Problems} errors=${row.errors} />` },
+  { label: "Errors", isWide: true, cell: (row) => html`<${Problems} row=${row} />` },
 ];
 
 /** @type {Column<Api.ClientInstance>[]} */

@@ -38,7 +38,7 @@ const COLUMNS = [
     label: "Problems",
     sort: "problems",
     order: "desc",
-    cell: (row) => html`<${Problems} errors=${row.errors} throttleMs=${row.throttle_ms} hints=${row.hints} />`,
+    cell: (row) => html`<${Problems} row=${row} throttleMs=${row.throttle_ms} hints=${row.hints} />`,
   },
 ];
 

@@ -15,6 +15,9 @@ const HINTS = {
   constant_rebalances: "Constant rebalances",
 };
 
+/** An error is a problem for this long. The order of the list uses the same period. */
+const RECENT_MS = 10 * 60_000;
+
 export const None = () => html`<span class="soft">none</span>`;
 
 /** A client id for display. Null is the sum of the clients that did not fit into the table of a broker. */
@@ -56,18 +59,24 @@ export function Ago({ ms }) {
 }
 
 /**
- * Badges for everything that is wrong with a client.
- * @param {{errors: number | Record<string, number>, throttleMs?: number, hints?: Api.Hint[]}} props
+ * Badges for everything that is wrong with a client. Retries and earlier errors are grey.
+ * @param {{row: Api.ApplicationRow | Api.Writes | Api.Reads, throttleMs?: number, hints?: Api.Hint[]}} props
  */
-export function Problems({ errors, throttleMs = 0, hints = [] }) {
-  const counts = typeof errors === "number" ? (errors ? [plural(errors, "error")] : []) : errorCounts(errors);
+export function Problems({ row, throttleMs = 0, hints = [] }) {
+  const isRecent = Date.now() - Number(row.last_error_ms) < RECENT_MS;
+  const counts =
+    typeof row.errors === "number" ? (row.errors ? [plural(row.errors, "error")] : []) : errorCounts(row.errors);
+  const retries = typeof row.retries === "number" ? row.retries : Object.values(row.retries).reduce((a, b) => a + b, 0);
+  const reason = typeof row.retries === "number" ? "Usual after a leader change" : errorCounts(row.retries).join(", ");
   const kinds = new Map(hints.map((hint) => [hint.kind, hint.evidence]));
   const badges = [
-    ...counts.map((text) => html`<${Badge} tone="bad">${text}<//>`),
+    ...("is_refused" in row && row.is_refused ? [html`<${Badge} tone="bad">Refused<//>`] : []),
+    ...counts.map((text) => (isRecent ? html`<${Badge} tone="bad">${text}<//>` : html`<${Badge}>${text} earlier<//>`)),
     ...(throttleMs ? [html`<${Badge} tone="warn" title="For ${duration(throttleMs)} in total">Throttled<//>`] : []),
     ...[...kinds].map(([kind, evidence]) => html`<${Badge} tone="warn" title=${evidence}>${HINTS[kind] ?? kind}<//>`),
   ];
-  return badges.length ? html`<span class="chips">${badges}</span>` : html`<${Status} tone="good">None<//>`;
+  return html`${badges.length ? html`<span class="chips">${badges}</span>` : html`<${Status} tone="good">None<//>`}
+    ${retries > 0 && html`<small title=${reason}>${compact(retries)} ${retries === 1 ? "retry" : "retries"}</small>`}`;
 }
 
 const errorCounts = (/** @type {Record<string, number>} */ errors) =>
@@ -127,6 +136,6 @@ export const WRITE_COLUMNS = [
     label: "Problems",
     isWide: true,
     cell: ({ writes, throttle_ms, hints }) =>
-      html`<${Problems} errors=${writes.errors} throttleMs=${throttle_ms} hints=${hints} />`,
+      html`<${Problems} row=${writes} throttleMs=${throttle_ms} hints=${hints} />`,
   },
 ];

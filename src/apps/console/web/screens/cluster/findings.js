@@ -43,29 +43,50 @@ const NODE_KINDS = {
   scrub_overdue: (id) => ["warn", `The scrub of broker ${id} is overdue`],
 };
 
+const link = (/** @type {string} */ topic) => href(["topics", topic, "partitions"], { problems: true });
+
+const partitionsTitle = (/** @type {Api.ProblemRow} */ { kind, partitions }) =>
+  `${plural(partitions, "partition")} ${partitions === 1 ? "is" : "are"} ${PARTITION_KINDS[kind][1]}`;
+
+const topicLinks = (/** @type {Api.ProblemRow} */ { topics, more_topics: more }) => [
+  ...listed(topics.map((topic) => html`<a href=${link(topic)}>${topic}</a>`)),
+  more > 0 && ` and ${plural(more, "other topic")}`,
+];
+
+const effect = (/** @type {Api.ProblemRow} */ row) =>
+  row.kind in PARTITION_KINDS
+    ? html`<br />${partitionsTitle(row)}: ${topicLinks(row)}.`
+    : html`<br />The controller quorum lacks its vote.`;
+
 /** @returns {Finding} */
-function ofPartitions(/** @type {Api.ProblemRow} */ { kind, nodes, partitions, topics, more_topics: moreTopics }) {
-  const [tone, state, cause] = PARTITION_KINDS[kind];
-  const link = (/** @type {string} */ topic) => href(["topics", topic, "partitions"], { problems: true });
+function ofPartitions(/** @type {Api.ProblemRow} */ row) {
+  const { kind, nodes, topics } = row;
+  const [tone, , cause] = PARTITION_KINDS[kind];
   const isOneTopic = topics.length === 1;
-  const names = listed(topics.map((topic) => html`<a href=${link(topic)}>${topic}</a>`));
   return {
     tone,
     nodes,
-    title: `${plural(partitions, "partition")} ${partitions === 1 ? "is" : "are"} ${state}`,
+    title: partitionsTitle(row),
     cause: html`${cause} ${nodes.length === 1 ? "broker" : "brokers"} ${brokerLinks(nodes)}.${" "}
-      Affects ${names}${moreTopics > 0 && ` and ${plural(moreTopics, "other topic")}`}.`,
+      Affects ${topicLinks(row)}.`,
     href: isOneTopic ? link(topics[0]) : href(["topics"], { sort: "under_replicated", order: "desc", internal: true }),
     area: isOneTopic ? "Topic" : "Topics",
   };
 }
 
 /** @returns {Finding} */
-function ofNode(/** @type {Api.ProblemRow} */ { kind, nodes, message }) {
+function ofNode(/** @type {Api.ProblemRow} */ { kind, nodes, message, effects }) {
   const [tone, title] = NODE_KINDS[kind](nodes[0]);
   const isQuorum = kind.endsWith("controller");
-  const link = isQuorum ? href(["cluster", "quorum"]) : brokerHref(nodes[0]);
-  return { tone, title, nodes, cause: message, href: link, area: isQuorum ? "Quorum" : "Broker" };
+  const page = isQuorum ? href(["cluster", "quorum"]) : brokerHref(nodes[0]);
+  return {
+    tone,
+    title,
+    nodes,
+    cause: [message, ...effects.map(effect)],
+    href: page,
+    area: isQuorum ? "Quorum" : "Broker",
+  };
 }
 
 /** Lists the problems of nodes first, because they usually cause those of partitions. */
@@ -114,24 +135,29 @@ function ofDisk(broker, disk) {
 }
 
 /**
- * Reports only the certificate of a broker that expires first, because its listeners often share one.
- * @param {number} broker
- * @param {Api.Certificate[]} certificates
+ * Reports only the certificate of a broker that expires first, because its listeners often share one. Brokers with the
+ * same certificate have one problem.
+ * @param {Api.BrokerReport[]} reports
  * @returns {Finding[]}
  */
-function ofCertificates(broker, certificates) {
-  const [first] = [...certificates].sort((a, b) => certificateLeftMs(a) - certificateLeftMs(b));
-  const tone = first && certificateTone(first);
-  if (!tone) return [];
-  const leftMs = certificateLeftMs(first);
-  const title = `A certificate of broker ${broker} ${leftMs > 0 ? `expires in ${duration(leftMs)}` : "has expired"}`;
-  const cause = `${first.subject} on listener ${first.listener}. The broker reloads a replaced key store.`;
-  return [{ tone, title, cause, nodes: [broker], href: brokerHref(broker), area: "Broker" }];
+function ofCertificates(reports) {
+  const earliest = reports.flatMap(({ broker, certificates }) => {
+    const [first] = [...(certificates ?? [])].sort((a, b) => certificateLeftMs(a) - certificateLeftMs(b));
+    return first ? { broker, first, key: `${first.expiry_ms} ${first.subject}` } : [];
+  });
+  return earliest.flatMap(({ broker, first, key }) => {
+    const nodes = earliest.filter((other) => other.key === key).map((other) => other.broker);
+    const [tone, leftMs] = [certificateTone(first), certificateLeftMs(first)];
+    if (!tone || broker !== nodes[0]) return [];
+    const owner = nodes.length === 1 ? `broker ${broker}` : `brokers ${nodes.join(", ")}`;
+    const title = `A certificate of ${owner} ${leftMs > 0 ? `expires in ${duration(leftMs)}` : "has expired"}`;
+    const cause = `${first.subject} on listener ${first.listener}. The broker reloads a replaced key store.`;
+    return { tone, title, cause, nodes, href: brokerHref(broker), area: "Broker" };
+  });
 }
 
 /** @returns {Finding[]} */
-export const reportFindings = (/** @type {Api.Reports} */ { reports }) =>
-  reports.flatMap(({ broker, disks, certificates }) => [
-    ...(disks ?? []).flatMap((disk) => ofDisk(broker, disk)),
-    ...ofCertificates(broker, certificates ?? []),
-  ]);
+export const reportFindings = (/** @type {Api.Reports} */ { reports }) => [
+  ...reports.flatMap(({ broker, disks }) => (disks ?? []).flatMap((disk) => ofDisk(broker, disk))),
+  ...ofCertificates(reports),
+];

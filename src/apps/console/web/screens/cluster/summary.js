@@ -44,8 +44,13 @@ export const Pending = ({ resource }) =>
 export const productName = (/** @type {Api.BrokerReport | undefined} */ report) =>
   report?.product ? [PRODUCTS[report.product], report.version].filter(Boolean).join(" ") : null;
 
+/** Returns whether a node is stopped or catching up during its maintenance, while its partitions are available. */
+const isRestarting = (/** @type {number} */ id, /** @type {Api.Health | undefined} */ health) =>
+  health?.problems.some(({ kind, nodes }) => kind === "restarting" && nodes.includes(id));
+
 /** @param {{broker: Api.Broker, health?: Api.Health}} props */
 export function BrokerState({ broker, health }) {
+  if (isRestarting(broker.id, health)) return html`<${Badge} tone="info">Restarting<//>`;
   if (broker.state === "fenced") return html`<${Badge} tone="bad">Fenced<//>`;
   if (broker.state === "stopping") return html`<${Badge} tone="warn">Stopping<//>`;
   if (health?.problems.some(({ kind, nodes }) => kind === "unresponsive" && nodes.includes(broker.id)))

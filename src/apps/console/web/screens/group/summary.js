@@ -15,10 +15,13 @@ export const VERDICTS = {
   rebalancing: { label: "Rebalancing", tone: "warn" },
   throttled: { label: "Throttled", tone: "warn" },
   skewed: { label: "Skewed", tone: "warn" },
-  too_slow: { label: "Too slow", tone: "warn" },
+  falling_behind: { label: "Falling behind", tone: "warn" },
+  not_committing: { label: "Not committing", tone: "warn" },
+  waiting: { label: "Waiting", tone: "info" },
   behind: { label: "Behind", tone: "info" },
   catching_up: { label: "Catching up", tone: "info" },
   current: { label: "Current", tone: "good" },
+  reading: { label: "Reading", tone: "good" },
   no_members: { label: "No members" },
   unknown: { label: "Unknown" },
 };
@@ -27,7 +30,18 @@ export const VERDICTS = {
 const EXPIRY_WARNING_MS = 864e5;
 const TOPICS_SHOWN_MAX = 2;
 
-export const verdictOf = (/** @type {Api.GroupSummary} */ group) => VERDICTS[group.diagnosis?.verdict ?? "unknown"];
+/** @returns {{label: string, tone?: Tone}} */
+export function verdictOf(/** @type {Api.GroupSummary} */ { diagnosis }) {
+  const isSingleRebalance = diagnosis?.verdict === "rebalancing" && !diagnosis.rebalances;
+  return isSingleRebalance ? { ...VERDICTS.rebalancing, tone: "info" } : VERDICTS[diagnosis?.verdict ?? "unknown"];
+}
+
+/** Returns whether the lag of a group only reflects its commit interval. */
+export const keepsUp = (/** @type {Api.GroupSummary} */ group) => verdictOf(group).tone === "good";
+
+/** @param {{value: string | null, isCompacted: boolean}} props */
+export const Lag = ({ value, isCompacted }) =>
+  html`${isCompacted && Number(value) > 0 && html`<span class="soft">up to </span>`}<${Count} value=${value} />`;
 
 /** Returns false for a group without offsets and assignments, such as that of Kafka Connect's workers. */
 export const hasTopics = (/** @type {Api.GroupSummary} */ group) => group.topics.length > 0 || group.error !== null;
@@ -55,14 +69,14 @@ export function TimeLag({ ms, reason }) {
 }
 
 /**
- * The change of the lag. That of a current group only reflects its commit interval.
+ * The change of the lag.
  * @param {Props} props
  */
 export function LagChange({ group }) {
-  const { trend, verdict } = group.diagnosis ?? {};
+  const trend = group.diagnosis?.trend;
   if (group.members === 0 || !hasTopics(group)) return html`<${Absent} />`;
-  if (verdict === "current" || trend?.lag_change_per_second === 0) return html`<span class="soft">steady</span>`;
-  if (!trend) return html`<${Unknown} reason="The coordinator has no recent samples of this group" />`;
+  if (keepsUp(group) || trend?.lag_change_per_second === 0) return html`<span class="soft">steady</span>`;
+  if (!trend) return html`<${Unknown} reason="The coordinator has seen too few commits of this group" />`;
   const change = trend.lag_change_per_second;
   return html`<span class="number">${change > 0 ? "+" : "−"}${rate(Math.max(0.1, Math.abs(change)))}</span>`;
 }
@@ -71,7 +85,7 @@ export function LagChange({ group }) {
 function outlook(/** @type {Api.GroupSummary} */ group) {
   const { deleted, expires_in_ms: inMs, diagnosis } = group;
   if (Number(deleted) > 0) return html`<${Badge} tone="bad">${compact(deleted ?? 0)} lost to retention<//>`;
-  if (diagnosis?.verdict === "current") return html`<${Absent} />`;
+  if (keepsUp(group)) return html`<${Absent} />`;
   const limits = [group.has_size_limit && "by size", inMs && `in ${duration(inMs)}`].filter(Boolean);
   const expiry = inMs === "0" ? "May expire now" : limits.length > 0 && `Expires ${limits.join(" or ")}`;
   if (expiresSoon(group)) return html`<${Badge} tone="warn">${expiry}<//>`;
@@ -90,7 +104,7 @@ function name(/** @type {Api.GroupSummary} */ group) {
 
 function trend(/** @type {Api.GroupSummary} */ group) {
   const { tone } = verdictOf(group);
-  const isDrawn = group.recent_lags.length > 1 && group.diagnosis?.verdict !== "current";
+  const isDrawn = group.recent_lags.length > 1 && !keepsUp(group);
   return html`<span class="trend">${
     isDrawn && html`<${Sparkline} values=${group.recent_lags} label="Lag of the last 10 minutes" tone=${tone} />`
   }<span><${LagChange} group=${group} /></span></span>`;
@@ -103,7 +117,7 @@ const withTopics =
 /** @type {Column<Api.GroupSummary>[]} */
 const COLUMNS = [
   { label: "Group", sort: "name", cell: name },
-  { label: "Verdict", sort: "verdict", isBesideName: true, cell: (group) => html`<${Verdict} group=${group} />` },
+  { label: "Status", sort: "verdict", isBesideName: true, cell: (group) => html`<${Verdict} group=${group} />` },
   {
     label: "Members",
     sort: "members",
@@ -111,7 +125,12 @@ const COLUMNS = [
     isOptional: true,
     cell: ({ members }) => (members === null ? html`<${Unknown} />` : integer(members)),
   },
-  { label: "Lag", sort: "lag", isNumeric: true, cell: withTopics(({ lag }) => html`<${Count} value=${lag} />`) },
+  {
+    label: "Lag",
+    sort: "lag",
+    isNumeric: true,
+    cell: withTopics((group) => html`<${Lag} value=${group.lag} isCompacted=${group.has_compacted_lag} />`),
+  },
   { label: "Time lag", isNumeric: true, cell: withTopics((group) => html`<${TimeLag} ms=${group.time_lag_ms} />`) },
   { label: "Trend", sort: "trend", isNumeric: true, cell: trend },
   { label: "Outlook", isOptional: true, cell: outlook },

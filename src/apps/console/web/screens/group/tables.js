@@ -6,9 +6,9 @@ import { href } from "../../lib/route.js";
 import { Action } from "../../ui/dialog.js";
 import { Section } from "../../ui/page.js";
 import { localPage, Table, useList } from "../../ui/table.js";
-import { Badge, Bar, Count, Integer, Time, Unknown } from "../../ui/value.js";
+import { Badge, Bar, Integer, Time, Unknown } from "../../ui/value.js";
 import { skipAction } from "./changes.js";
-import { Absent, TimeLag } from "./summary.js";
+import { Absent, keepsUp, Lag, TimeLag } from "./summary.js";
 
 /** @typedef {import("../group.js").Details} Details */
 
@@ -41,16 +41,19 @@ function nextRecord(/** @type {Api.PartitionView} */ row) {
 /** @param {Details & {denied: string | false}} props */
 export function Partitions({ group, partitions, members, denied }) {
   // The order by lag would change with each commit of a current group.
-  const isBehind = !["current", "unknown"].includes(group.diagnosis.verdict);
+  const { diagnosis } = group;
+  const isBehind = !keepsUp(group) && diagnosis.verdict !== "unknown";
   const list = useList({ sort: isBehind ? "lag" : "partition", order: isBehind ? "desc" : "asc", limit: ROWS_MAX });
   const isProblem = (/** @type {Api.PartitionView} */ row) =>
-    isStalled(row) && ["stuck", "blocked"].includes(group.diagnosis.verdict);
+    (diagnosis.verdict === "stuck" || diagnosis.verdict === "blocked") &&
+    (keyOf(row) === `${diagnosis.topic}-${diagnosis.partition}` ||
+      (diagnosis.verdict === "stuck" && diagnosis.stuck_partitions > 1 && isStalled(row) && !row.open_transaction));
   const largest = partitions.map(({ lag }) => big(lag) ?? 0n).reduce((a, b) => (a > b ? a : b), 0n);
   const byId = new Map(members.map((member) => [member.id, member]));
   const memberName = (/** @type {Api.PartitionView} */ row) => byId.get(row.member ?? "")?.client_id ?? null;
   const lag = (/** @type {Api.PartitionView} */ row) =>
     html`<${Bar} ratio=${row.lag === null ? null : ratio(row.lag, largest)} tone=${isProblem(row) ? "bad" : undefined}>
-      ${row.lag === null ? html`<${Unknown} reason=${row.lag_error} />` : html`<${Count} value=${row.lag} />`}<//>`;
+      ${row.lag === null ? html`<${Unknown} reason=${row.lag_error} />` : html`<${Lag} value=${row.lag} isCompacted=${row.is_compacted} />`}<//>`;
   const skip = (/** @type {Api.PartitionView} */ row) =>
     row.first_unread !== null &&
     html`<${Action} id=${skipAction(row.topic, row.partition, row.first_unread)} kind="quiet" icon="skip"

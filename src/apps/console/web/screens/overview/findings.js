@@ -7,14 +7,12 @@ import { href } from "../../lib/route.js";
 const SHOWN_MAX = 4;
 /** A refusal is a problem for this long after its last occurrence. */
 const REFUSAL_AGE_MAX_MS = 10 * 60_000;
-/** A single rebalance is normal. */
-const REBALANCES_MIN = 3;
 
 /** @type {Record<string, [Problem["tone"], string]>} */
 const VERDICTS = {
   stuck: ["bad", "is stuck"],
-  blocked: ["bad", "is blocked by a transaction"],
-  too_slow: ["warn", "is falling behind"],
+  not_committing: ["warn", "does not commit"],
+  falling_behind: ["warn", "is falling behind"],
   throttled: ["warn", "is throttled"],
   skewed: ["warn", "lags on one partition"],
   rebalancing: ["warn", "keeps rebalancing"],
@@ -35,22 +33,51 @@ function limited(problems, title, link, area) {
 }
 
 function isProblem(/** @type {Api.Diagnosis} */ diagnosis) {
-  if (diagnosis.verdict === "rebalancing") return Number(diagnosis.rebalances?.count) >= REBALANCES_MIN;
+  if (diagnosis.verdict === "rebalancing") return diagnosis.rebalances !== null;
   return diagnosis.verdict in VERDICTS;
 }
 
 const capitalized = (/** @type {string} */ text) =>
   text.replace(/^./, (letter) => letter.toUpperCase()).replace(/([^.])$/, "$1.");
 
+/**
+ * Reports each hanging transaction once, with the groups that wait for it.
+ * @returns {Problem[]}
+ */
+function transactionFindings(/** @type {Api.GroupSummary[]} */ groups) {
+  const waits = groups.flatMap(({ name, diagnosis }) => {
+    if (diagnosis?.verdict !== "blocked") return [];
+    const partition = `${diagnosis.topic}-${diagnosis.partition}`;
+    return { name, partition, key: diagnosis.transaction.producer_id ?? partition, ...diagnosis.transaction };
+  });
+  return [...new Set(waits.map(({ key }) => key))].map((key) => {
+    const same = waits.filter((wait) => wait.key === key);
+    const names = same.map(({ name }) => name).join(", ");
+    return {
+      tone: "bad",
+      title: `A transaction hangs in ${same[0].partition}`,
+      cause: `It starts at offset ${same[0].first_offset}, and blocks ${plural(same.length, "group")}: ${names}.`,
+      href: href(["cluster", "transactions"]),
+      area: "Transactions",
+    };
+  });
+}
+
 export function groupFindings(/** @type {Api.Output<"groups">} */ { items }) {
-  const problems = items.flatMap(({ name, lag, diagnosis }) => {
+  const problems = items.flatMap(({ name, lag, has_compacted_lag: isCompacted, diagnosis }) => {
     if (!diagnosis || !isProblem(diagnosis)) return [];
     const [tone, state] = VERDICTS[diagnosis.verdict];
-    const amount = lag === null ? "" : ` Lag: ${compact(lag)} ${lag === "1" ? "record" : "records"}.`;
+    const amount =
+      lag === null ? "" : ` Lag: ${isCompacted ? "up to " : ""}${compact(lag)} ${lag === "1" ? "record" : "records"}.`;
     const cause = capitalized(diagnosis.explanation) + amount;
     return { tone, title: `Group ${name} ${state}`, cause, href: href(["groups", name]), area: "Group" };
   });
-  return limited(problems, "More groups are behind", href(["groups"], { sort: "verdict" }), "Groups");
+  return limited(
+    [...transactionFindings(items), ...problems],
+    "More groups are behind",
+    href(["groups"], { sort: "verdict" }),
+    "Groups",
+  );
 }
 
 export function connectorFindings(/** @type {Api.ConnectorList} */ { items }) {
