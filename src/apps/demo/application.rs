@@ -17,10 +17,9 @@ use tokio::time::{Instant, sleep, timeout, timeout_at};
 use tracing::{info, warn};
 
 use super::cluster::Login;
-use super::shop::APPLICATIONS;
+use super::history::Journal;
+use super::shop::{APPLICATIONS, REFUSED};
 
-/// Period that the back-dated records cover.
-const HISTORY_MS: i64 = 4 * 3_600_000;
 const RESTART_DELAY: Duration = Duration::from_secs(10);
 /// Interval at which a stuck consumer tries its record again.
 const RETRY_DELAY: Duration = Duration::from_secs(2);
@@ -58,8 +57,6 @@ pub struct Source {
     pub topic: &'static str,
     /// Average rate.
     pub per_second: f64,
-    /// Number of back-dated records.
-    pub history: u32,
     /// Creates the record with this sequence number.
     pub create: fn(u32) -> Event,
 }
@@ -87,10 +84,13 @@ pub struct Instance {
     application: &'static Application,
     bootstrap: String,
     config: ClientConfig,
+    journal: Arc<Journal>,
+    /// Sequence number of the next record of a source.
+    sequence: u32,
 }
 
 /// Returns the instances of all applications.
-pub fn instances(login: &Login) -> Vec<Instance> {
+pub fn instances(login: &Login, journal: &Arc<Journal>) -> Vec<Instance> {
     let mut instances = Vec::new();
     for application in APPLICATIONS {
         for number in 1..=application.instances {
@@ -105,6 +105,8 @@ pub fn instances(login: &Login) -> Vec<Instance> {
                 application,
                 bootstrap: login.bootstrap.clone(),
                 config,
+                journal: journal.clone(),
+                sequence: 0,
             });
         }
     }
@@ -112,20 +114,17 @@ pub fn instances(login: &Login) -> Vec<Instance> {
 }
 
 impl Instance {
-    /// Writes the back-dated records of a source.
-    pub async fn write_history(&self) -> Result<()> {
-        let Role::Source(source) = &self.application.role else {
-            return Ok(());
+    /// Writes the back-dated records of a source, at its usual rate.
+    pub async fn write_history(&mut self) -> Result<()> {
+        let source = match &self.application.role {
+            Role::Source(source) if self.application.name != REFUSED => source,
+            _ => return Ok(()),
         };
         let producer = self.producer(self.connect().await?).await?;
         let topic = producer.topic(source.topic).await?;
-        let (start_ms, step_ms) = (
-            now_ms() - HISTORY_MS,
-            HISTORY_MS / i64::from(source.history.max(1)),
-        );
-        for number in 0..source.history {
-            let time_ms = start_ms + i64::from(number) * step_ms + fastrand::i64(0..step_ms);
-            self.send(&topic, &(source.create)(number), time_ms, None).await;
+        let mut time_ms = self.journal.first_ms;
+        while time_ms < now_ms() {
+            time_ms += self.send_next(source, &topic, time_ms).await.as_millis() as i64;
         }
         producer.flush().await;
         Ok(())
@@ -133,11 +132,10 @@ impl Instance {
 
     /// Runs the application, and restarts it after errors. Changes in the console, such as a deleted ACL, can cause them.
     /// `enter_key` stops a stuck consumer, and starts it again.
-    pub async fn run(self, enter_key: Arc<Notify>) -> Infallible {
-        let mut written = 0;
+    pub async fn run(mut self, enter_key: Arc<Notify>) -> Infallible {
         loop {
             let ended = match &self.application.role {
-                Role::Source(source) => self.produce(source, &mut written).await,
+                Role::Source(source) => self.produce(source).await,
                 Role::Processor(processor) => self.consume(processor, &enter_key).await,
             };
             if let Err(error) = ended {
@@ -148,16 +146,20 @@ impl Instance {
         }
     }
 
-    async fn produce(&self, source: &Source, written: &mut u32) -> Result<()> {
+    async fn produce(&mut self, source: &Source) -> Result<()> {
         let producer = self.producer(self.connect().await?).await?;
         let topic = producer.topic(source.topic).await?;
         loop {
-            let event = (source.create)(source.history.wrapping_add(*written));
-            self.send(&topic, &event, now_ms(), None).await;
-            *written = written.wrapping_add(1);
-            let per_second = source.per_second * demand(now_ms());
-            sleep(Duration::from_secs_f64(2.0 * fastrand::f64() / per_second)).await;
+            sleep(self.send_next(source, &topic, now_ms()).await).await;
         }
+    }
+
+    /// Sends the next record of a source. Returns the time until the following one.
+    async fn send_next(&mut self, source: &Source, topic: &TopicWriter<i64>, time_ms: i64) -> Duration {
+        self.send(topic, &(source.create)(self.sequence), time_ms, None)
+            .await;
+        self.sequence = self.sequence.wrapping_add(1);
+        Duration::from_secs_f64(2.0 * fastrand::f64() / (source.per_second * demand(time_ms)))
     }
 
     /// Returns `Ok` if the consumer was stopped and must start again.
@@ -235,7 +237,7 @@ impl Instance {
         true
     }
 
-    async fn send(&self, topic: &TopicWriter<()>, event: &Event, time_ms: i64, trace_id: Option<&[u8]>) {
+    async fn send(&self, topic: &TopicWriter<i64>, event: &Event, time_ms: i64, trace_id: Option<&[u8]>) {
         let new_id = format!("{:016x}", fastrand::u64(..));
         let record = Record {
             partition: None,
@@ -247,11 +249,11 @@ impl Instance {
                 (b"trace-id", trace_id.or(Some(new_id.as_bytes()))),
             ],
         };
-        topic.send(record, ()).await;
+        topic.send(record, time_ms).await;
     }
 
     /// Copies a record, and adds the headers of the `DeadLetterPublishingRecoverer` of Spring for Apache Kafka.
-    async fn send_dead_letter(&self, topic: &TopicWriter<()>, consumed: &ConsumedRecord, reason: &str) {
+    async fn send_dead_letter(&self, topic: &TopicWriter<i64>, consumed: &ConsumedRecord, reason: &str) {
         let ConsumedRecord {
             partition, record, ..
         } = consumed;
@@ -275,7 +277,7 @@ impl Instance {
             value: record.value.as_deref(),
             headers: &headers,
         };
-        topic.send(copy, ()).await;
+        topic.send(copy, record.timestamp).await;
     }
 
     async fn connect(&self) -> Result<Arc<Client>> {
@@ -283,9 +285,10 @@ impl Instance {
         Ok(Arc::new(Client::connect(settings).await?))
     }
 
-    /// Opens a producer that ignores failed records. The console shows the errors.
-    async fn producer(&self, client: Arc<Client>) -> Result<Producer<()>> {
-        Ok(Producer::open(client, ProducerSettings::new(&self.config)?, |_| {}).await?)
+    /// Opens a producer that ignores failed records. The console shows the errors. The context of a record is its timestamp.
+    async fn producer(&self, client: Arc<Client>) -> Result<Producer<i64>> {
+        let (settings, journal) = (ProducerSettings::new(&self.config)?, self.journal.clone());
+        Ok(Producer::open(client, settings, move |completed| journal.add(completed)).await?)
     }
 
     async fn outputs(&self, client: &Arc<Client>, processor: &Processor) -> Result<Outputs> {
@@ -303,9 +306,9 @@ impl Instance {
 
 #[derive(Default)]
 struct Outputs {
-    producer: Option<Producer<()>>,
-    results: Option<TopicWriter<()>>,
-    dead_letters: Option<TopicWriter<()>>,
+    producer: Option<Producer<i64>>,
+    results: Option<TopicWriter<i64>>,
+    dead_letters: Option<TopicWriter<i64>>,
 }
 
 /// Returns a factor between 0.55 and 1.45 for all rates: the sum of two waves with periods of about 7 and 1.5 minutes.

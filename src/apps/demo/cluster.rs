@@ -30,6 +30,8 @@ const BROKERS: i32 = 4;
 const CONTROLLERS: i32 = 3;
 
 const SETTINGS: &[(&str, &str)] = &[
+    ("ottla.console.cluster.name", "Demo shop"),
+    ("ottla.console.cluster.color", "purple"),
     ("controller.listener.names", "CONTROLLER"),
     ("inter.broker.listener.name", "INTERNAL"),
     (
@@ -131,6 +133,11 @@ impl Cluster {
     pub async fn connect_as_operator(&self) -> Result<Client> {
         let settings = ClientSettings::new(&self.clients.to_string(), &ClientConfig::default())?;
         Ok(Client::connect(settings).await?)
+    }
+
+    /// Returns the brokers with their ids.
+    pub fn brokers(&self) -> impl Iterator<Item = (i32, &Broker)> {
+        (1..).zip(&self.brokers)
     }
 
     /// Resolves when a node can no longer work.

@@ -1,10 +1,11 @@
 //! `ottla demo`: runs a temporary cluster with the traffic of a small shop, to try the console and the commands.
 //!
 //! `cluster` starts the brokers, `shop` describes the topics, applications and records, and `application` runs each
-//! application as an ordinary client.
+//! application as an ordinary client. `history` fills the charts from the back-dated records.
 
 mod application;
 mod cluster;
+mod history;
 mod shop;
 
 use std::fs::{self, DirBuilder};
@@ -25,6 +26,7 @@ use tokio::sync::Notify;
 use tokio::task::JoinSet;
 
 use self::cluster::{CLIENT_PORT, CONSOLE_PORT, Cluster, VISITOR};
+use self::history::Journal;
 
 #[derive(clap::Args)]
 pub struct Demo {
@@ -68,6 +70,7 @@ async fn serve(arguments: &Demo, dir: &Path) -> Result<()> {
     let mut hangup = listen(SignalKind::hangup())?;
     let client_port = cluster::choose_port(arguments.port, CLIENT_PORT)?;
     let console_port = cluster::choose_port(arguments.console_port, CONSOLE_PORT)?;
+    eprintln!("Starting four brokers, and writing the first records...");
     let cluster = Cluster::start(dir, client_port, console_port).await?;
     let ended = tokio::select! {
         ended = run_shop(&cluster, dir) => ended,
@@ -84,14 +87,17 @@ async fn serve(arguments: &Demo, dir: &Path) -> Result<()> {
 async fn run_shop(cluster: &Cluster, dir: &Path) -> Result<()> {
     let created = shop::create(&cluster.connect_as_operator().await?).await;
     created.context("failed to create the topics and ACLs")?;
-    let instances = application::instances(&cluster.application_login);
-    let written = try_join_all(instances.iter().map(application::Instance::write_history)).await;
+    let journal = Arc::new(Journal::start());
+    let mut instances = application::instances(&cluster.application_login, &journal);
+    let written = try_join_all(instances.iter_mut().map(application::Instance::write_history)).await;
     written.context("failed to write the first records")?;
     let enter_key = watch_enter_key().context("failed to start a thread")?;
     let running = instances
         .into_iter()
         .map(|instance| instance.run(enter_key.clone()));
     let running: JoinSet<_> = running.collect();
+    let filled = journal.fill_charts(cluster).await;
+    filled.context("failed to fill the charts")?;
     writeln!(io::stdout(), "{}", banner(cluster, dir)).context("failed to print the addresses")?;
     running.join_all().await;
     Ok(())

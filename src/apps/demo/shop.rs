@@ -4,7 +4,7 @@
 //! checkout -> orders -> payment-service -> payments -> shipping -> shipments -> notifications
 //!                                       -> orders.DLT
 //! catalog -> products -> search-indexer
-//! storefront (acks=1) -> page-views -> analytics (too slow)
+//! storefront (acks=1) -> page-views -> analytics (falling behind)
 //! helpdesk -> refunds -> accounting (stuck)
 //! review-service (refused) -> reviews
 //! ```
@@ -33,7 +33,9 @@ const TOPICS: &[(&str, i32, Option<&str>)] = &[
 ];
 
 /// The application that has the permission to read its topic instead of the permission to write it.
-const REFUSED: &str = "review-service";
+pub const REFUSED: &str = "review-service";
+/// The applications that never catch up.
+pub const BEHIND: [&str; 2] = ["accounting", "analytics"];
 const FIRST_ORDER: u32 = 100_000;
 /// Sequence number of the refund that is not valid JSON. It is about ten minutes old when the demo starts.
 const MALFORMED_REFUND: u32 = 115;
@@ -42,13 +44,13 @@ pub const APPLICATIONS: &[Application] = &[
     Application {
         name: "checkout",
         instances: 1,
-        settings: &[("compression.type", "lz4")],
-        role: source("orders", 12.0, 800, order),
+        settings: &[],
+        role: source("orders", 6.0, order),
     },
     Application {
         name: "payment-service",
         instances: 2,
-        settings: &[("group.protocol", "consumer"), ("compression.type", "lz4")],
+        settings: &[("group.protocol", "consumer")],
         role: Role::Processor(Processor {
             output: Some("payments"),
             dead_letters: Some("orders.DLT"),
@@ -76,7 +78,7 @@ pub const APPLICATIONS: &[Application] = &[
         name: "catalog",
         instances: 1,
         settings: &[("compression.type", "snappy")],
-        role: source("products", 1.0, 120, product),
+        role: source("products", 1.0, product),
     },
     Application {
         name: "search-indexer",
@@ -87,15 +89,15 @@ pub const APPLICATIONS: &[Application] = &[
     Application {
         name: "storefront",
         instances: 1,
-        settings: &[("acks", "1"), ("linger.ms", "0")],
-        role: source("page-views", 10.0, 1200, page_view),
+        settings: &[("acks", "1"), ("linger.ms", "0"), ("batch.size", "2048")],
+        role: source("page-views", 10.0, page_view),
     },
     Application {
         name: "analytics",
         instances: 1,
         // With large fetches, a partition would wait so long for its turn that the group would count as stuck.
         settings: &[
-            ("auto.offset.reset", "by_duration:PT30M"),
+            ("auto.offset.reset", "by_duration:PT70S"),
             ("max.partition.fetch.bytes", "1024"),
             ("fetch.min.bytes", "1"),
         ],
@@ -107,8 +109,9 @@ pub const APPLICATIONS: &[Application] = &[
     Application {
         name: "helpdesk",
         instances: 1,
-        settings: &[],
-        role: source("refunds", 0.5, 120, refund),
+        // Each retry of `accounting` fetches a whole batch.
+        settings: &[("batch.size", "512")],
+        role: source("refunds", 0.5, refund),
     },
     Application {
         name: "accounting",
@@ -125,15 +128,14 @@ pub const APPLICATIONS: &[Application] = &[
         instances: 1,
         // An idempotent producer would already be refused when it requests its producer id.
         settings: &[("enable.idempotence", "false")],
-        role: source("reviews", 0.5, 0, review),
+        role: source("reviews", 0.5, review),
     },
 ];
 
-const fn source(topic: &'static str, per_second: f64, history: u32, create: fn(u32) -> Event) -> Role {
+const fn source(topic: &'static str, per_second: f64, create: fn(u32) -> Event) -> Role {
     Role::Source(Source {
         topic,
         per_second,
-        history,
         create,
     })
 }
