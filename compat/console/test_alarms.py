@@ -32,6 +32,7 @@ HEALTHY_GROUPS = {"rare_commits", "batch_job", "idle", "behind_markers", "behind
 QUIET = {"current", "reading", "waiting", "behind", "catching_up", "no_members", "unknown", "rebalancing"}
 # The rules fire four times as soon as they would in production.
 RULE_MINUTE_S = 15
+LAG_MAX = 300
 
 
 class Site:
@@ -61,6 +62,8 @@ class Site:
 
     def start_prometheus(self, targets):
         folder, rules = self.ctx.work_dir, (COMPAT.parent / "docs/operating/prometheus/alerts.yml").read_text()
+        # The workloads write few records. The exception for rare commits looks back for more than one commit interval.
+        rules = rules.replace("> 10000", f"> {LAG_MAX}").replace("offset 15m", "offset 200s")
         (folder / "alerts.yml").write_text(re.sub(r"for: (\d+)m", lambda match: f"for: {int(match[1]) * RULE_MINUTE_S}s", rules))
         config = {"global": {"scrape_interval": "5s", "evaluation_interval": "5s"}, "rule_files": ["alerts.yml"],
                   "scrape_configs": [{"job_name": "kafka", "static_configs": [{"targets": targets}]}]}
@@ -80,14 +83,18 @@ class Site:
         return json.loads(text)
 
     def alerts(self):
-        """Omits the alerts about the machine's disk and the short-lived certificates of the checks."""
+        """Omits the alerts about faulty groups, the machine's disk and the short-lived certificates of the checks."""
         with urllib.request.urlopen(f"http://127.0.0.1:{self.prometheus}/api/v1/alerts", timeout=30) as response:
-            firing = [alert["labels"]["alertname"] for alert in json.load(response)["data"]["alerts"] if alert["state"] == "firing"]
+            labels = [alert["labels"] for alert in json.load(response)["data"]["alerts"] if alert["state"] == "firing"]
+        firing = [one["alertname"] for one in labels if "consumergroup" not in one or one["consumergroup"] in HEALTHY_GROUPS]
         return [name for name in firing if name not in ("DiskSpaceLow", "CertificateExpires")]
 
     def problems(self):
+        expect(self.visitor.main.locator(".problem-title").or_(self.visitor.main.get_by_text("No problems found")).first).to_be_visible()
+        expect(self.visitor.main.get_by_text(re.compile("^Checking "))).to_have_count(0, timeout=60_000)
         titles = self.visitor.main.locator(".problem-title").all_inner_texts()
-        return sorted(title for title in titles if not re.match(r"A certificate|A disk .* full", title))
+        assert sum(title.startswith("Disk space") for title in titles) <= 1, "the brokers share one disk"
+        return sorted(title for title in titles if not re.match(r"A certificate|Disk space", title))
 
     def diagnoses(self):
         """Returns the diagnosis of each group, and checks those of the healthy groups."""
@@ -120,6 +127,7 @@ class Site:
         self.stay_quiet_during(lambda: self.ottla("broker", "maintenance", "begin", node.node_id, "--wait"))
         self.stay_quiet_during(node.stop)
         assert f"Node {node.node_id} is in maintenance" in self.ottla("health").out
+        expect(self.visitor.main).to_contain_text(f"Node {node.node_id} is in maintenance", timeout=30_000)
         self.ottla("health", "--wait", "1s", rc=1)
         self.stay_quiet_during(node.start)
         self.stay_quiet_during(lambda: self.ottla("broker", "maintenance", "end", node.node_id, "--wait"))
@@ -139,22 +147,33 @@ class Site:
         for text in texts:
             expect(visitor.main).to_contain_text(text, timeout=60_000)
         expect(visitor.button("Skip the record")).to_have_count(skips)
+        self.check_appearance("-".join(segments) or "overview")
+
+    def check_appearance(self, name):
+        visitor = self.visitor
         for width, theme in itertools.product((PHONE, 1440), ("dark", "light")):
             visitor.page.set_viewport_size({"width": width, "height": 900})
             visitor.page.emulate_media(color_scheme=theme)
-            visitor.page.screenshot(path=self.ctx.work_dir / f"{'-'.join(segments) or 'overview'}-{width}-{theme}.png")
+            visitor.page.screenshot(path=self.ctx.work_dir / f"{name}-{width}-{theme}.png")
             assert visitor.faults() == []
+
+
+def uncommitted_ms(groups):
+    return int(groups["rare_commits"].get("uncommitted_ms", 0))
 
 
 def check_healthy(site):
     site.start("healthy")
-    site.stay_quiet_until(lambda groups: int(groups.get("rare_commits", {}).get("uncommitted_ms", 0)) > 70_000)
+    site.stay_quiet_until(lambda groups: groups.keys() >= HEALTHY_GROUPS and uncommitted_ms(groups) > 70_000)
     site.look(["groups", "rare_commits"], "Reading.")
     site.look(["groups"], "up to", "Waiting")
     site.visitor.open()
     site.stay_quiet_during(lambda: site.ottla("balance", "run", "--yes"))
     for node in site.cluster.controllers:
         site.restart(node)
+    # The group has committed 12 records at its start. More require a commit after 3 minutes.
+    site.stay_quiet_until(lambda groups: groups.keys() >= HEALTHY_GROUPS and sum(int(one["offset"] or 0) for one in site.get("group?group=rare_commits")["partitions"]) > 100)
+    assert "Not checked: groups" in site.ottla("health").out
     assert any(client["retries"] for client in site.get("clients")["items"])
     print(f"{site.rounds} quiet rounds")
 
@@ -166,8 +185,12 @@ def check_faulty(site):
                 "Group retrying is stuck", "Group slow is falling behind"]
     eventually(lambda: site.diagnoses().get("prefetching", {}).get("stuck_partitions") == 6, "the hanging application is found", 240, 3)
     eventually(lambda: expect_eq(site.problems(), expected) or True, "each problem appears once", 30, 1)
+    assert site.diagnoses()["blocked_without_members"]["verdict"] == "blocked"
     site.look(["groups", "prefetching"], "still fetch", "Several partitions have stopped")
-    site.look(["groups", "crashing"], "offset 5 of single-0 repeatedly", skips=1)
+    site.look(["groups", "crashing"], "offset 3 of single-0 repeatedly", "or on a later one", skips=1)
+    site.visitor.button("Skip the record").click()
+    expect(site.visitor.page.get_by_role("dialog")).to_contain_text("at or after offset 3")
+    site.check_appearance("skip")
     site.look(["groups", "slow"], "1 member for 1 partition, so more members would be idle")
     site.look(["clients"], "retries")
     expect(site.visitor.main.get_by_role("row").nth(1)).to_contain_text("oversized")
@@ -177,12 +200,12 @@ def check_faulty(site):
 
 def check_dead_broker(site):
     site.cluster.brokers[2].kill9()
-    site.look([], "Broker 3 is down", "under-replicated", "lacks its vote")
-    # The rule for under-replicated partitions has the longest delay.
-    end = time.monotonic() + 6 * RULE_MINUTE_S
+    site.look([], "Broker 3 is fenced", "under-replicated", "controller is down too")
+    # NodeDown and BrokersFenced have a delay of 2 minutes.
+    end = time.monotonic() + 4 * RULE_MINUTE_S
     while time.monotonic() < end:
         site.diagnoses()
-        assert [title for title in site.problems() if not re.match("Group|Client|A transaction", title)] == ["Broker 3 is down"]
+        assert [title for title in site.problems() if not re.match("Group|Client|A transaction", title)] == ["Broker 3 is fenced"]
         (problem,) = json.loads(site.ottla("health", "-o", "json", rc=1).out)["problems"]
         assert problem.startswith("Broker 3 is fenced") and "under-replicated" in problem
     assert sorted(site.alerts()) == ["HangingTransactions", "NodeDown"]

@@ -100,9 +100,12 @@ def read_until_poison(consumer):
 
 
 def crashing():
+    """Commits in batches, so it restarts at a valid record before the one that it fails on."""
     while True:
         with closing(subscribe("single", MANUAL)) as consumer:
-            read_until_poison(consumer)
+            for record in itertools.takewhile(lambda record: record.offset() != POISON_OFFSET, records(consumer)):
+                if record.offset() % 3 == 2:
+                    consumer.commit(record, asynchronous=False)
         time.sleep(10)
 
 
@@ -123,8 +126,9 @@ def blocked():
     read(subscribe("hanging"))
 
 
-def also_blocked():
-    blocked()
+def blocked_without_members():
+    with closing(subscribe("hanging")) as consumer:
+        next(records(consumer))
 
 
 def oversized():
@@ -142,7 +146,7 @@ def fail(failure):
 
 SETS = {
     "healthy": (writer, transactions, rare_commits, batch_job, idle, behind_markers, behind_transaction),
-    "faulty": (prefetching, crashing, retrying, slow, blocked, also_blocked, oversized),
+    "faulty": (prefetching, crashing, retrying, slow, blocked, blocked_without_members, oversized),
 }
 threading.excepthook = fail
 for application in SETS[sys.argv[2]]:

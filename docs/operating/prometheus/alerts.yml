@@ -55,14 +55,17 @@ groups:
         for: 1m
         labels: {severity: critical}
         annotations: {summary: "{{ $value }} partitions refuse writes with acks=all."}
-      # A fenced broker has its own alert. This also restarts the timer at each step of a rolling restart.
+      # The delay outlasts the restart of a broker. A broker that stays down has its own alert.
       - alert: UnderReplicatedPartitions
         expr: >-
           sum(kafka_server_replicamanager_underreplicatedpartitions{job="kafka"}) > 0
-          unless max(kafka_controller_kafkacontroller_fencedbrokercount{job="kafka"}) > 0
-        for: 5m
+          unless (
+            max(kafka_controller_kafkacontroller_fencedbrokercount{job="kafka"}) > 0
+            and count(ALERTS{alertname=~"NodeDown|BrokersFenced", alertstate="firing"})
+          )
+        for: 15m
         labels: {severity: warning}
-        annotations: {summary: "{{ $value }} partitions have a replica outside the ISR, although no broker is fenced."}
+        annotations: {summary: "{{ $value }} partitions have a replica outside the ISR."}
 
   - name: ottla-resources
     rules:

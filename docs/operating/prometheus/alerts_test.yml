@@ -92,6 +92,19 @@ tests:
           - {labels: '{alertname="NodeDown"}', value: 1}
           - {labels: '{alertname="BrokersFenced"}', value: 1}
 
+  - name: a broker that is fenced briefly and repeatedly does not hide under-replicated partitions
+    interval: 1m
+    input_series:
+      - {series: 'up{job="kafka", instance="a"}', values: 1x20}
+      - {series: 'kafka_controller_kafkacontroller_activecontrollercount{job="kafka", instance="a"}', values: 1x20}
+      - {series: 'kafka_controller_kafkacontroller_fencedbrokercount{job="kafka", instance="a"}', values: 1 0x2 1 0x2 1 0x2 1 0x2 1 0x2}
+      - {series: 'kafka_server_replicamanager_underreplicatedpartitions{job="kafka", instance="a"}', values: 9x20}
+    promql_expr_test:
+      - expr: count by (alertname) (ALERTS{alertstate="firing"})
+        eval_time: 18m
+        exp_samples:
+          - {labels: '{alertname="UnderReplicatedPartitions"}', value: 1}
+
   - name: rare commits and batch jobs have no lag alert, until the job misses a day
     interval: 4m
     input_series:

@@ -38,7 +38,9 @@ Examples:
 Reported are offline, under-replicated and under-min-ISR partitions, fenced brokers, full, hanging or failed
 log directories, damaged replicas, and a missing or lagging controller. Maintenance, decommissions and brokers at
 their replica limit are warnings. Nodes that cannot be stopped now without an interruption are listed, too; they
-only affect the exit code with --can-stop.
+only affect the exit code with --can-stop. A node that is stopped in maintenance is a warning, but --wait waits for it.
+
+Groups, clients, transactions and low disk space are not checked. The console and the alert rules report them.
 
 The check reads no records: it lists only the damage that a broker has already detected. 'ottla scrub' searches for more."
     )]
@@ -318,6 +320,7 @@ fn print_health(health: &Health) {
     );
     if health.healthy {
         println!("The cluster is healthy: {brokers}, {partitions}.");
+        println!("Not checked: groups, clients, transactions and low disk space.");
     } else {
         println!("Something is wrong with the cluster ({brokers}, {partitions}):");
         health

@@ -2,7 +2,7 @@
 //!
 //! The history cannot serve this purpose: it has fewer groups, and its sums hide one stuck partition among others that advance.
 
-use std::collections::{BTreeMap, VecDeque};
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
 use serde::{Deserialize, Serialize};
 
@@ -16,6 +16,8 @@ const SUMS_MAX: usize = 8;
 const LAGS_MAX: usize = 60;
 const COMMITS_MAX: usize = 8;
 const HOLDS_MAX: usize = 2;
+/// Limit for the wait of a single offset, which may be a transaction marker in an idle partition.
+const MARKER_WAIT_MAX_MS: i64 = 300_000;
 /// Time without a sample after which a group is forgotten. New members thus do not inherit the stalls of an empty group.
 const IDLE_MS: i64 = 45_000;
 
@@ -110,6 +112,14 @@ impl Progress {
         self.stall_count += progress.stalls.len();
     }
 
+    /// Returns the topic, the partition and the committed offset of each partition with lag in a group's latest sample.
+    pub fn lagging(&self, group: &str) -> BTreeSet<(&str, i32, i64)> {
+        let stalls = self.groups.get(group).into_iter().flat_map(|group| &group.stalls);
+        stalls
+            .map(|stall| (stall.topic.as_str(), stall.partition, stall.offset))
+            .collect()
+    }
+
     /// Returns the progress of all groups, or of `only` one. Omits the stalls that only one sample has seen.
     pub fn latest(&self, only: Option<&str>) -> Vec<GroupProgress> {
         let groups = self.groups.values();
@@ -167,7 +177,7 @@ impl GroupProgress {
             .iter()
             .filter(|stall| offsets.get(&(stall.topic.as_str(), stall.partition)) > Some(&stall.offset));
         let waited_ms = ended
-            .map(|stall| sums.time_ms - stall.since_ms)
+            .map(|stall| stall.waited_ms(sums.time_ms))
             .max()
             .unwrap_or(0);
         push_limited(&mut self.commits, Commit { sums, waited_ms }, COMMITS_MAX);
@@ -211,10 +221,27 @@ impl Stall {
         self
     }
 
+    /// Returns for how long readable records have waited for a commit.
+    fn waited_ms(&self, now_ms: i64) -> i64 {
+        let holds = self
+            .holds
+            .iter()
+            .filter(|hold| hold.offset <= self.offset.saturating_add(1));
+        let waited_ms = now_ms - holds.map(|hold| hold.until_ms).max().unwrap_or(self.since_ms);
+        if self.may_be_marker() {
+            waited_ms.min(MARKER_WAIT_MAX_MS)
+        } else {
+            waited_ms
+        }
+    }
+
+    /// A lag of 1 may be a transaction marker, which consumers do not commit. Then the wait starts with the next record.
+    fn may_be_marker(&self) -> bool {
+        self.end.saturating_sub(self.offset) == 1
+    }
+
     fn continues_at(&self, position: &Position<'_>) -> bool {
-        // A lag of 1 may be a transaction marker, which consumers do not commit. Then the wait starts with the next record.
-        let may_be_marker = self.end.saturating_sub(self.offset) == 1;
-        self.offset == position.offset && (!may_be_marker || self.end == position.end)
+        self.offset == position.offset && (!self.may_be_marker() || self.end == position.end)
     }
 }
 
@@ -263,6 +290,16 @@ mod tests {
         assert_eq!(record(progress, 10, &[(5, 6)]), [(0, 0)]);
         assert_eq!(record(progress, 20, &[(5, 8)]), []);
         assert_eq!(record(progress, 30, &[(5, 10)]), [(0, 20)]);
+    }
+
+    #[test]
+    fn an_idle_night_at_a_marker_is_no_commit_interval() {
+        let stall = Stall {
+            offset: 5,
+            end: 6,
+            ..Stall::default()
+        };
+        assert_eq!(stall.waited_ms(36_000_000), MARKER_WAIT_MAX_MS);
     }
 
     #[test]

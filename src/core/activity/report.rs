@@ -17,6 +17,7 @@ pub struct Query {
     pub refusals: bool,
     pub rebalances: bool,
     /// Selects the progress and the dead letters of groups.
+    /// The applications then have only their groups and their reads.
     pub progress: bool,
     /// Selects the traffic of the partitions that the broker leads.
     pub traffic: bool,

@@ -2,14 +2,14 @@
 
 use ottla_client::count;
 
-use super::verdict::{CURRENT_MS, has_unknown_end};
+use super::verdict::{CURRENT_MS, has_unknown_end, is_past_end, unassigned_topics};
 use super::{Diagnosis, GroupView, OpenTransaction, Rebalances, StallCause, Trend, Verdict};
 
 pub(super) fn explanation(group: &GroupView, diagnosis: &Diagnosis) -> String {
     let lag = lag_text(group);
     let rates = diagnosis.trend.map(rates_text).unwrap_or_default();
     let sentence = match &diagnosis.verdict {
-        Verdict::NoMembers => format!("No consumer is running, and the group has {lag}"),
+        Verdict::NoMembers => format!("The group has no members, and {lag}"),
         Verdict::Rebalancing { rebalances } => rebalances_text(rebalances.as_ref()),
         Verdict::Blocked {
             topic,
@@ -25,7 +25,7 @@ pub(super) fn explanation(group: &GroupView, diagnosis: &Diagnosis) -> String {
             let is_hanging =
                 matches!(diagnosis.verdict, Verdict::Blocked { .. }) && transaction.is_ongoing == Some(false);
             let end = if is_hanging {
-                ", which no coordinator lists"
+                ", which is not ongoing for any transactional id that you may describe"
             } else {
                 ""
             };
@@ -71,13 +71,18 @@ pub(super) fn explanation(group: &GroupView, diagnosis: &Diagnosis) -> String {
         Verdict::Current if diagnosis.known_lag == Some(0) => format!("The group has {lag}"),
         Verdict::Current => format!("The group is at most {} behind", duration_text(CURRENT_MS)),
     };
-    sentence + "."
+    match unassigned_topics(group).first() {
+        Some(topic) => format!("{sentence}. No member reads {topic}, which has unread records."),
+        None => sentence + ".",
+    }
 }
 
 fn stuck_text(position: &str, stalled_ms: i64, partitions: usize, cause: StallCause) -> String {
     let evidence = match cause {
         StallCause::Refetching => {
-            return format!("A consumer fetches {position} repeatedly, and does not get past it");
+            return format!(
+                "A consumer fetches {position} repeatedly. It may fail on this record or on a later one"
+            );
         }
         StallCause::NotCommitting => ". Its consumers still fetch, but usually commit much sooner",
         StallCause::NotFetching => ". Its consumers do not fetch from the topic",
@@ -136,6 +141,12 @@ fn transaction_text(transaction: &OpenTransaction) -> String {
 }
 
 fn unknown_text(group: &GroupView) -> String {
+    if let Some(partition) = group.partitions.iter().find(|partition| is_past_end(partition)) {
+        return format!(
+            "The committed offset of {} is after the log end",
+            partition.name()
+        );
+    }
     let Some(partition) = group
         .partitions
         .iter()

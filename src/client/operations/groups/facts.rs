@@ -12,6 +12,8 @@ use super::{PartitionView, Rebalances, Throttle, Trend};
 const COMMITS_MIN: usize = 4;
 /// With longer gaps between commits, the rates of the last minute mostly show when the group has committed.
 const FREQUENT_MS: i64 = 25_000;
+/// A longer wait counts in full only if it has occurred twice, because a single one may have been a hang.
+const SINGLE_WAIT_MAX_MS: i64 = 300_000;
 
 #[derive(Clone, Debug, Default)]
 pub struct BrokerFacts {
@@ -33,7 +35,10 @@ impl BrokerFacts {
     /// Returns the longest time for which records have recently waited for a commit.
     pub(super) fn commit_interval_ms(&self) -> i64 {
         let commits = self.commits.iter().flatten();
-        commits.map(|commit| commit.waited_ms).max().unwrap_or(0)
+        let mut waits_ms: Vec<i64> = commits.map(|commit| commit.waited_ms).collect();
+        waits_ms.sort_unstable();
+        let longest_ms = waits_ms.pop().unwrap_or(0).min(SINGLE_WAIT_MAX_MS);
+        longest_ms.max(waits_ms.pop().unwrap_or(0))
     }
 
     /// Returns whether the coordinator observes the group, but does not know its commit interval yet.

@@ -140,7 +140,12 @@ impl Observations {
     fn add_fetches(&self, group: &GroupView, facts: &mut BrokerFacts) {
         let indexes = self.applications_by_group.get(&group.group).into_iter().flatten();
         for application in indexes.filter_map(|index| self.applications.get(*index)) {
-            let Some(id) = application.client_id.as_deref() else {
+            // The fetches of a shared client id, such as `rdkafka`, may belong to another group.
+            let Some(id) = application
+                .client_id
+                .as_deref()
+                .filter(|_| application.groups.len() == 1)
+            else {
                 continue;
             };
             if !group.members.is_empty()

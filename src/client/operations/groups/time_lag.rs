@@ -262,6 +262,16 @@ async fn add_transactional_ids(client: &Client, reads: &mut Reads, deadline: Ins
                 .map(|partitions| partitions.contains(partition)),
             None => open.producer_id.map(|_| false),
         };
+        if open.is_ongoing == Some(false) {
+            // The transaction may have ended between the requests.
+            let producers = until(deadline, client.producers(partition, None))
+                .await
+                .unwrap_or_default();
+            let is_open = producers
+                .iter()
+                .any(|one| one.current_txn_start_offset == open.first_offset);
+            open.is_ongoing = is_open.then_some(false);
+        }
     }
 }
 

@@ -1,6 +1,6 @@
 //! Verdict of a group: whether it keeps up with its topics, and if not, why. Sends no requests and reads no clock.
 
-use std::collections::{HashMap, HashSet};
+use std::collections::{BTreeSet, HashMap};
 
 use ottla_client::GroupState;
 use serde::Serialize;
@@ -91,7 +91,7 @@ pub enum Verdict {
     Stuck {
         topic: String,
         partition: i32,
-        /// Offset of the first unread record, or the committed offset if that is unknown.
+        /// Offset of the refetched or the first unread record, or the committed offset if that is unknown.
         offset: i64,
         member: Option<String>,
         stalled_ms: i64,
@@ -119,7 +119,7 @@ pub enum Verdict {
     CatchingUp,
     /// The group is not current. The lag is constant, or the samples do not suffice for another verdict.
     Behind,
-    /// The group has no committed offsets, or a leader has not returned an end offset.
+    /// The group has no committed offsets, one of them is after the log end, or a leader has not returned an end offset.
     Unknown,
     /// No unread record is older than 15 s.
     Current,
@@ -212,16 +212,11 @@ struct Evidence<'a> {
 
 impl<'a> Evidence<'a> {
     fn new(group: &'a GroupView, history: &'a History<'a>, facts: &'a BrokerFacts) -> Self {
-        let assigned = group
-            .partitions
-            .iter()
-            .filter(|partition| partition.member.is_some());
-        let topics: HashSet<&String> = assigned.map(|partition| &partition.topic).collect();
-        let is_read = |topic: &String| topics.is_empty() || topics.contains(topic) || group.r#type == "share";
+        let unassigned = unassigned_topics(group);
         let lagging = group
             .partitions
             .iter()
-            .filter(|partition| partition.has_lag() && is_read(&partition.topic));
+            .filter(|partition| partition.has_lag() && !unassigned.contains(partition.topic.as_str()));
         Self {
             group,
             history,
@@ -240,10 +235,13 @@ impl<'a> Evidence<'a> {
         if let Some(stuck) = self.refetching() {
             return stuck;
         }
+        let progress = self.progress();
+        if matches!(progress, Verdict::Blocked { .. }) {
+            return progress;
+        }
         if self.group.members.is_empty() {
             return Verdict::NoMembers;
         }
-        let progress = self.progress();
         let is_problem = matches!(
             progress,
             Verdict::Stuck { .. }
@@ -268,8 +266,7 @@ impl<'a> Evidence<'a> {
         if rebalances.is_some() && (is_problem || has_no_progress) {
             return Verdict::Rebalancing { rebalances };
         }
-        let is_blocked = matches!(progress, Verdict::Blocked { .. });
-        if is_rebalancing(GroupState::parse(self.group.state)) && !is_problem && !is_blocked {
+        if is_rebalancing(GroupState::parse(self.group.state)) && !is_problem {
             return Verdict::Rebalancing { rebalances: None };
         }
         progress
@@ -287,12 +284,18 @@ impl<'a> Evidence<'a> {
         }
         let stuck = self.stuck();
         if stuck.is_none() && self.behind().next().is_none() {
-            let is_unknown =
-                self.group.known_lag().is_none() || self.group.partitions.iter().any(has_unknown_end);
+            let is_unknown = self.group.known_lag().is_none()
+                || self
+                    .group
+                    .partitions
+                    .iter()
+                    .any(|one| has_unknown_end(one) || is_past_end(one));
             return if is_unknown {
                 Verdict::Unknown
-            } else {
+            } else if unassigned_topics(self.group).is_empty() {
                 Verdict::Current
+            } else {
+                Verdict::Behind
             };
         }
         let is_late = self.behind().any(|partition| self.is_late(partition));
@@ -304,9 +307,16 @@ impl<'a> Evidence<'a> {
         if let Some(throttle) = self.facts.throttle.clone() {
             return Verdict::Throttled { throttle };
         }
+        // Replayed records have old timestamps, so the lag must also exceed the writes between two commits.
+        let recent_writes = self
+            .trend
+            .map(|trend| (trend.written_per_second * CURRENT_MS as f64 / 1000.0) as i64);
+        let has_backlog = self.group.known_lag() > recent_writes;
         stuck.unwrap_or_else(|| match self.trend.map(|trend| trend.lag_change_per_second) {
             Some(change) if change < 0.0 => Verdict::CatchingUp,
-            Some(change) if is_late && change > 0.0 => self.skewed().unwrap_or(Verdict::FallingBehind),
+            Some(change) if is_late && has_backlog && change > 0.0 => {
+                self.skewed().unwrap_or(Verdict::FallingBehind)
+            }
             _ if is_late && !self.facts.commits_rarely(self.group.time_ms) => {
                 self.skewed().unwrap_or(Verdict::Behind)
             }
@@ -358,13 +368,36 @@ impl<'a> Evidence<'a> {
     }
 
     fn refetching(&self) -> Option<Verdict> {
-        let refetched = self.behind().filter_map(|partition| {
-            let (refetch, offset) = (self.facts.refetches.get(&partition.name())?, partition.offset?);
-            let is_next = (offset..=partition.first_unread.unwrap_or(offset)).contains(&refetch.offset);
-            let refetched_ms = self.group.time_ms.saturating_sub(refetch.first_ms);
-            is_next.then(|| (self.stalled_ms(partition).max(refetched_ms), partition))
+        let refetched = self.group.partitions.iter().filter_map(|partition| {
+            let refetch = self.facts.refetches.get(&partition.name())?;
+            let next = partition
+                .first_unread
+                .or(partition.offset)
+                .filter(|next| *next >= refetch.offset);
+            let is_unread = partition
+                .offset
+                .is_none_or(|offset| offset <= refetch.offset && partition.has_lag());
+            // A consumer of delayed records retries each of them for about its commit interval.
+            let usual_ms = self.facts.commit_interval_ms().saturating_mul(2);
+            let limit_ms = usual_ms.max(if next.is_some() { CURRENT_MS } else { STUCK_MS });
+            let refetched_ms = refetch.last_ms.saturating_sub(refetch.first_ms);
+            let stalled_ms = self.stalled_ms(partition).max(refetched_ms);
+            (is_unread && refetched_ms >= limit_ms && !self.is_held(partition)).then_some((
+                stalled_ms,
+                partition,
+                next.unwrap_or(refetch.offset),
+            ))
         });
-        longest_stall(&Vec::from_iter(refetched), |_| StallCause::Refetching)
+        let (stalled_ms, partition, offset) = refetched.clone().max_by_key(|(stalled_ms, ..)| *stalled_ms)?;
+        Some(Verdict::Stuck {
+            topic: partition.topic.clone(),
+            partition: partition.partition,
+            offset,
+            member: partition.member.clone(),
+            stalled_ms,
+            stuck_partitions: refetched.count(),
+            cause: StallCause::Refetching,
+        })
     }
 
     fn wait_at_transaction(&self, view: &PartitionView) -> Option<Verdict> {
@@ -377,9 +410,11 @@ impl<'a> Evidence<'a> {
         let hanging_ms = HANGING_AGE_MIN.as_millis() as i64;
         let is_hanging = match transaction.is_ongoing {
             Some(true) => false,
-            // A short transaction with old timestamps can end between two requests.
+            // Timestamps can be old, and coordinators list only the ids that the user may describe. A group without members
+            // has no samples, so it suffices that the user may read the brokers' observations.
             Some(false) => {
-                waited_ms > hanging_ms && (self.facts.commits.is_none() || stalled_ms > Some(CURRENT_MS))
+                let is_unsampled = self.group.members.is_empty() && self.facts.commits.is_some();
+                waited_ms > hanging_ms && (is_unsampled || stalled_ms > Some(CURRENT_MS))
             }
             None => stalled_ms > Some(hanging_ms),
         };
@@ -482,6 +517,19 @@ impl<'a> Evidence<'a> {
     }
 }
 
+/// Returns the topics with lag that no member reads, although the members read other topics.
+pub(super) fn unassigned_topics(group: &GroupView) -> BTreeSet<&str> {
+    let topics = |is_wanted: fn(&PartitionView) -> bool| -> BTreeSet<&str> {
+        let wanted = group.partitions.iter().filter(|partition| is_wanted(partition));
+        wanted.map(|partition| partition.topic.as_str()).collect()
+    };
+    let assigned = topics(|partition| partition.member.is_some());
+    if assigned.is_empty() || group.r#type == "share" {
+        return BTreeSet::new();
+    }
+    &topics(PartitionView::has_lag) - &assigned
+}
+
 fn is_rebalancing(state: GroupState) -> bool {
     matches!(
         state,
@@ -494,6 +542,10 @@ fn is_rebalancing(state: GroupState) -> bool {
 
 pub(super) fn has_unknown_end(partition: &PartitionView) -> bool {
     partition.lag.is_none() && partition.end.is_none()
+}
+
+pub(super) fn is_past_end(partition: &PartitionView) -> bool {
+    partition.end.is_some() && partition.offset > partition.end
 }
 
 fn longest_stall(

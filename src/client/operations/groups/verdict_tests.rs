@@ -180,7 +180,7 @@ fn the_first_verdict_that_applies_wins() {
     });
     assert!(text(&group, &samples, &facts).starts_with("throttled: The quota for fetches of user alice"));
     group.partitions[0].open_transaction = transaction();
-    let blocked = "blocked: The group waits at offset 5 of t-0 for the open transaction of billing-1, which no coordinator lists.";
+    let blocked = "blocked: The group waits at offset 5 of t-0 for the open transaction of billing-1, which is not ongoing for any transactional id that you may describe.";
     assert_eq!(text(&group, &samples, &facts), blocked);
     (group.partitions[0].open_transaction, facts.throttle) = (None, None);
     for (count, expected) in [
@@ -212,7 +212,7 @@ fn a_short_transaction_does_not_block() {
     check(&[
         (&waiting(Some(1)), &[], "current"),
         (&waiting(Some(16)), &[], "waiting"),
-        (&waiting(Some(HOUR_S)), &[], "blocked"),
+        (&waiting(Some(HOUR_S)), &[sample(20, &[(5, 9)])], "blocked"),
         (&waiting(None), &[], "behind"),
         (&waiting(None), &[sample(20, &[(5, 9)])], "waiting"),
     ]);
@@ -289,5 +289,19 @@ fn a_former_topic_and_harmless_rebalances_are_no_problem() {
         }),
         ..BrokerFacts::default()
     };
-    assert!(text(&group, &[sample(90, &[(5, 100)])], &facts).starts_with("current"));
+    assert!(text(&group, &[sample(90, &[(5, 100)])], &facts).starts_with("behind"));
+}
+
+#[test]
+fn a_few_records_with_old_timestamps_are_no_backlog() {
+    check(&[(
+        &group(&[(55, 65, Some(HOUR_S))]),
+        &[sums(60, &[(5, 5)])],
+        "behind",
+    )]);
+}
+
+#[test]
+fn an_offset_after_the_log_end_is_not_current() {
+    check(&[(&group(&[(1000, 5, None)]), &[], "unknown")]);
 }

@@ -1,6 +1,6 @@
 //! Verdicts during an hour of a simulated workload. The topic has one partition, and gets a record each second.
 
-use ottla_activity::{Application, Position, Progress, Reads, Refetch};
+use ottla_activity::{Application, Commit, Position, Progress, Reads, Refetch};
 
 use super::*;
 use crate::clients::{ApplicationWithHints, BrokerActivity, ClusterActivity};
@@ -13,7 +13,8 @@ struct State {
     fetched: Option<i64>,
     /// First offset of an open transaction.
     open: Option<i64>,
-    is_refetching: bool,
+    refetching_since: Option<i64>,
+    shares_client_id: bool,
 }
 
 fn view(state: State, end: i64) -> GroupView {
@@ -47,19 +48,23 @@ fn view(state: State, end: i64) -> GroupView {
 
 fn observations(state: State, end: i64, progress: &Progress) -> Observations {
     let refetch = Refetch {
-        offset: state.committed,
+        offset: state.fetched.unwrap_or(0),
+        first_ms: state.refetching_since.unwrap_or(0) * 1000,
+        last_ms: end * 1000,
         ..Refetch::default()
     };
     let reads = Reads {
         topic: Some("t".to_owned()),
         last_seen_ms: end * 1000,
         lag_max: state.fetched.map(|offset| end.abs_diff(offset)),
-        refetches: Vec::from_iter(state.is_refetching.then_some(refetch)),
+        refetches: Vec::from_iter(state.refetching_since.map(|_| refetch)),
         ..Reads::default()
     };
     let application = Application {
         client_id: Some(String::new()),
-        groups: ["g".to_owned()].into(),
+        groups: ["g", if state.shares_client_id { "other" } else { "g" }]
+            .map(str::to_owned)
+            .into(),
         reads: vec![reads],
         ..Application::default()
     };
@@ -157,9 +162,113 @@ fn a_consumer_without_a_known_commit_interval_can_be_stuck() {
     assert_eq!(first_problem(|_| state(0, None)), Some(("stuck", 5)));
     assert_eq!(
         first_problem(|_| State {
-            is_refetching: true,
+            refetching_since: Some(0),
             ..state(0, Some(0))
         }),
         Some(("stuck", 0))
     );
+}
+
+#[test]
+fn a_short_retry_and_the_retries_of_another_group_are_no_problem() {
+    for (retries, shares_client_id) in [(100..110, false), (100..170, true)] {
+        let workload = |end| State {
+            refetching_since: retries.contains(&end).then_some(100),
+            shares_client_id,
+            ..state(
+                end - end % 180,
+                Some(if retries.contains(&end) { 0 } else { end }),
+            )
+        };
+        assert_eq!(first_problem(workload), None);
+    }
+}
+
+#[test]
+fn a_long_transaction_does_not_hide_the_next_stall() {
+    let workload = |end: i64| State {
+        open: (300..900).contains(&end).then_some(300),
+        ..state(
+            if (300..900).contains(&end) {
+                300
+            } else {
+                end.min(910)
+            },
+            Some(end),
+        )
+    };
+    assert_eq!(first_problem(workload), Some(("stuck", 16)));
+}
+
+#[test]
+fn a_single_long_stall_is_no_commit_interval() {
+    for (waits_ms, interval_ms) in [
+        ([10_000, 7_200_000], 300_000),
+        ([3_600_000, 3_610_000], 3_600_000),
+    ] {
+        let commits = waits_ms.map(|waited_ms| Commit {
+            waited_ms,
+            ..Commit::default()
+        });
+        let facts = BrokerFacts {
+            commits: Some(commits.into()),
+            ..BrokerFacts::default()
+        };
+        assert_eq!(facts.commit_interval_ms(), interval_ms);
+    }
+}
+
+#[test]
+fn a_topic_without_a_reader_is_named() {
+    let mut group = view(state(0, None), 3600);
+    group.partitions.push(PartitionView {
+        topic: "read".to_owned(),
+        member: Some("m".to_owned()),
+        lag: Some(0),
+        ..PartitionView::default()
+    });
+    let diagnosis = diagnose(&group, &[], &BrokerFacts::default());
+    assert_eq!(diagnosis.verdict, Verdict::Behind);
+    assert!(diagnosis.explanation.contains("No member reads t,"));
+}
+
+#[test]
+fn an_unlisted_transaction_hangs_only_for_a_user_with_observations() {
+    let mut group = view(state(0, None), 3600);
+    group.partitions[0].open_transaction = Some(OpenTransaction {
+        is_ongoing: Some(false),
+        ..OpenTransaction::default()
+    });
+    let mut facts = BrokerFacts::default();
+    assert_eq!(diagnose(&group, &[], &facts).verdict.name(), "waiting");
+    group.members.clear();
+    assert_eq!(diagnose(&group, &[], &facts).verdict.name(), "no members");
+    facts.commits = Some(Vec::new());
+    assert_eq!(diagnose(&group, &[], &facts).verdict.name(), "blocked");
+}
+
+#[test]
+fn a_retried_record_is_found_after_the_committed_offset_and_without_one() {
+    let state = State {
+        refetching_since: Some(20),
+        ..state(10, Some(13))
+    };
+    for committed in [Some(10), None] {
+        let mut group = view(state, 90);
+        (group.partitions[0].offset, group.partitions[0].first_unread) = (committed, committed);
+        let diagnosis = observations(state, 90, &Progress::default()).diagnose(&mut group, &[]);
+        assert!(matches!(diagnosis.verdict, Verdict::Stuck { offset: 13, .. }));
+    }
+}
+
+#[test]
+fn retries_for_the_usual_commit_interval_are_no_problem() {
+    let workload = |end: i64| {
+        let committed = end - end % 45;
+        State {
+            refetching_since: (90..900).contains(&end).then_some(committed),
+            ..state(committed, Some(committed))
+        }
+    };
+    assert_eq!(first_problem(workload), None);
 }

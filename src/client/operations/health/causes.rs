@@ -63,7 +63,7 @@ pub(super) fn take_restarts(state: &State, problems: &mut Vec<Problem>) -> Vec<P
         });
         if problems.len() < before {
             let message = format!(
-                "Node {id} is in maintenance, and is stopped or catching up. Show its expiry with: ottla broker maintenance list"
+                "Node {id} is in maintenance, and is stopped or catching up. Show when the maintenance ends: ottla broker maintenance list"
             );
             restarts.push(Problem::new(ProblemKind::Restarting, Some(id), message));
         }

@@ -96,7 +96,7 @@ pub(super) fn warnings(state: &State) -> impl Iterator<Item = Problem> {
             Directive::Maintenance(id) => (
                 ProblemKind::Maintenance,
                 id,
-                format!("Node {id} is in maintenance, and may stop at any time. Show its expiry with: ottla broker maintenance list"),
+                format!("Node {id} is in maintenance, and may stop at any time. Show when the maintenance ends: ottla broker maintenance list"),
             ),
             Directive::Drain(id) => (
                 ProblemKind::Decommissioning,

@@ -40,6 +40,11 @@ const RETRIED: [&str; 12] = [
     "UNKNOWN_LEADER_EPOCH",
 ];
 
+/// Retried errors that can persist in one partition while the others succeed.
+const REJECTED_WRITES: [&str; 2] = ["NOT_ENOUGH_REPLICAS", "OUT_OF_ORDER_SEQUENCE_NUMBER"];
+/// Retries count as errors after they have failed for a minute without a longer gap than this.
+const RETRY_GAP_MAX_MS: i64 = SAMPLE_INTERVAL_MS * 3 / 2;
+
 /// Principal and client id.
 type Key = (Option<String>, Option<String>);
 type TopicRows = BTreeMap<Option<Arc<str>>, TopicRow>;
@@ -91,6 +96,9 @@ struct TopicRow {
     /// Time of the last successful write or read.
     succeeded_ms: i64,
     last_error_ms: Option<i64>,
+    retries: BTreeMap<&'static str, u64>,
+    /// Start and end of the latest period of failing retries.
+    failing_ms: Option<(i64, i64)>,
     refetches: Refetches,
     bytes: Rate,
     records: Rate,
@@ -323,14 +331,29 @@ impl TopicRow {
         sums.duplicates += counts.duplicates;
         self.refetches.add(counts.farthest, counts.lag_max, now_ms);
         for (error, count) in counts.errors {
-            if !RETRIED.contains(&error) {
-                self.last_error_ms = Some(now_ms);
-            }
-            *sums.errors.entry(error).or_default() += count;
+            self.add_error(error, count, now_ms);
         }
         self.bytes.add(counts.bytes, now_ms);
         self.records.add(counts.records, now_ms);
         self.last_seen_ms = now_ms;
+    }
+
+    fn add_error(&mut self, error: &'static str, count: u64, now_ms: i64) {
+        let mut is_retry = RETRIED.contains(&error);
+        if is_retry && (REJECTED_WRITES.contains(&error) || now_ms - self.succeeded_ms > RETRY_GAP_MAX_MS) {
+            let period = self
+                .failing_ms
+                .filter(|(_, last_ms)| now_ms - last_ms <= RETRY_GAP_MAX_MS);
+            let since_ms = period.map_or(now_ms, |(since_ms, _)| since_ms);
+            self.failing_ms = Some((since_ms, now_ms));
+            is_retry = now_ms - since_ms < MINUTE_MS;
+        }
+        if is_retry {
+            *self.retries.entry(error).or_default() += count;
+        } else {
+            *self.counts.errors.entry(error).or_default() += count;
+            self.last_error_ms = Some(now_ms);
+        }
     }
 
     fn writes(&self, topic: Option<&str>, now_ms: i64) -> Writes {
@@ -354,9 +377,9 @@ impl TopicRow {
             is_idempotent: counts.settings.contains(ClientFlags::IDEMPOTENT),
             is_transactional: counts.settings.contains(ClientFlags::TRANSACTIONAL),
             duplicates: counts.duplicates,
-            errors: self.errors(false),
+            errors: with_owned_names(&self.counts.errors),
             last_error_ms: self.last_error_ms,
-            retries: self.errors(true),
+            retries: with_owned_names(&self.retries),
         }
     }
 
@@ -373,9 +396,9 @@ impl TopicRow {
             is_share_group: self.counts.settings.contains(ClientFlags::SHARE_GROUP),
             lag_max: (!isolation.is_empty()).then_some(self.counts.lag_max),
             isolation,
-            errors: self.errors(false),
+            errors: with_owned_names(&self.counts.errors),
             last_error_ms: self.last_error_ms,
-            retries: self.errors(true),
+            retries: with_owned_names(&self.retries),
             refetches: self.refetches.confirmed(now_ms),
         }
     }
@@ -387,12 +410,13 @@ impl TopicRow {
             .filter(|(setting, _)| self.counts.settings.contains(*setting));
         used.map(|(_, value)| value).collect()
     }
+}
 
-    fn errors(&self, is_retried: bool) -> BTreeMap<String, u64> {
-        let errors = self.counts.errors.iter();
-        let errors = errors.filter(|(name, _)| RETRIED.contains(name) == is_retried);
-        errors.map(|(name, count)| ((*name).to_owned(), *count)).collect()
-    }
+fn with_owned_names(errors: &BTreeMap<&str, u64>) -> BTreeMap<String, u64> {
+    errors
+        .iter()
+        .map(|(name, count)| ((*name).to_owned(), *count))
+        .collect()
 }
 
 impl Rate {

@@ -155,3 +155,28 @@ fn only_fetches_with_records_count_as_repeated() {
         );
     }
 }
+
+#[test]
+fn retries_that_fail_for_a_minute_are_errors() {
+    for (error, has_successes, interval_ms, is_error) in [
+        (ErrorCode::NotEnoughReplicas, true, 10_000, true),
+        (ErrorCode::NotEnoughReplicas, true, 30_000, false),
+        (ErrorCode::NotLeaderOrFollower, false, 10_000, true),
+        (ErrorCode::NotLeaderOrFollower, true, 10_000, false),
+    ] {
+        let mut clients = Clients::default();
+        let (_, counters) = open(&mut clients, "User:a", "shop");
+        for round in 0..=6 {
+            counters.record_write_error(TOPIC, error);
+            if has_successes {
+                counters.record_write(TOPIC, 50, 1, ClientFlags::ACKS_ALL);
+            }
+            let writes = &applications(&mut clients, START_MS + round * interval_ms)[0].writes[0];
+            assert_eq!(
+                writes.errors.len(),
+                usize::from(is_error && round == 6),
+                "{error:?}"
+            );
+        }
+    }
+}

@@ -107,6 +107,15 @@ fn report(node: &Node, query: &Query) -> Report {
         report.rebalances = node.activity.rebalances.lock().latest(report.now_ms);
     }
     if query.progress {
+        report
+            .applications
+            .retain(|one| !one.groups.is_empty() || !one.reads.is_empty());
+        for application in &mut report.applications {
+            application.writes.clear();
+            application.instances.clear();
+            application.telemetry.clear();
+            application.oldest_versions.clear();
+        }
         node.activity.progress.lock().expire(report.now_ms);
         report.progress = node.activity.progress.lock().latest(query.group.as_deref());
         let counts = node.dead_letters.counts().into_iter();

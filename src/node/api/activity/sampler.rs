@@ -206,14 +206,18 @@ async fn record_progress(
     active: &HashMap<String, u64>,
     offsets: &BTreeMap<String, Vec<GroupOffset>>,
 ) {
-    let lagging = {
-        let of_active = offsets.iter().filter(|(id, _)| active.contains_key(*id));
-        let lagging = of_active
-            .flat_map(|(_, offsets)| offsets)
-            .filter(|offset| offset.lag() > Some(0));
-        lagging.map(GroupOffset::topic_partition).collect()
+    // Only a partition without progress since the previous sample needs its last stable offset.
+    let stalled = {
+        let progress = node.activity.progress.lock();
+        let stalled = offsets.iter().flat_map(|(id, offsets)| {
+            let earlier = progress.lagging(id);
+            offsets
+                .iter()
+                .filter(move |one| earlier.contains(&(&*one.topic, one.partition, one.offset)))
+        });
+        stalled.map(GroupOffset::topic_partition).collect()
     };
-    let stable = node.end_offsets.stable(&node.image.load_full(), lagging).await;
+    let stable = node.end_offsets.stable(&node.image.load_full(), stalled).await;
     let now_ms = node.clock.now_ms();
     let mut progress = node.activity.progress.lock();
     progress.expire(now_ms);

@@ -34,7 +34,7 @@ const CHARTS = [
   { title: "Lag in records", metrics: { group_lag: "Lag" }, marks: { group_rebalances: "Rebalance" } },
   {
     title: "Records per second",
-    metrics: { group_end_offsets: "Written", group_committed_offsets: "Committed" },
+    metrics: { group_end_offsets: "Written", group_committed_offsets: "Read" },
     format: perSecond,
   },
 ];
@@ -76,7 +76,7 @@ function adviceFor(/** @type {Details} */ details) {
   switch (diagnosis.verdict) {
     case "stuck":
       return suspectsRecord(diagnosis)
-        ? "The application may fail on this record. Check its log."
+        ? "A consumer that commits in batches restarts before the failing record. Find its offset in the application's log."
         : "Several partitions have stopped. Check the application and the services that it depends on.";
     case "falling_behind":
       return scalingAdvice(details);
@@ -98,7 +98,11 @@ function nextSteps(/** @type {Details} */ details) {
     case "stuck": {
       const { topic, partition, offset } = diagnosis;
       if (!suspectsRecord(diagnosis)) return undefined;
-      return html`${link(recordLink(topic, partition, offset), "Open the record", "search")}
+      const row = details.partitions.find((row) => row.topic === topic && row.partition === partition);
+      const open = link(recordLink(topic, partition, offset), "Open the record", "search");
+      // Skipping a later record would also skip the uncommitted records before it.
+      if ((row?.first_unread ?? row?.offset) !== offset) return open;
+      return html`${open}
         <${Action} id=${skipAction(topic, partition, offset)} icon="skip" text="Skip the record"
           denied=${denial(details, "Read")} />`;
     }

@@ -1,6 +1,6 @@
 /** Problems of brokers and partitions, from the routes `cluster/health` and `cluster/reports`. */
 
-import { bytes, duration, percent, plural, ratio } from "../../lib/format.js";
+import { bytes, duration, plural, ratio } from "../../lib/format.js";
 import { html } from "../../lib/preact.js";
 import { href } from "../../lib/route.js";
 
@@ -31,7 +31,7 @@ const PARTITION_KINDS = {
 const NODE_KINDS = {
   no_controller: () => ["bad", "The cluster has no active controller"],
   controller: (id) => ["warn", id === undefined ? "A controller is unreachable" : `Controller ${id} is not in sync`],
-  fenced: (id) => ["bad", `Broker ${id} is down`],
+  fenced: (id) => ["bad", `Broker ${id} is fenced`],
   unresponsive: (id) => ["bad", `Broker ${id} does not respond`],
   unwritable_dir: (id) => ["bad", `A disk of broker ${id} accepts no writes`],
   hanging_dir: (id) => ["bad", `A disk of broker ${id} hangs`],
@@ -56,7 +56,7 @@ const topicLinks = (/** @type {Api.ProblemRow} */ { topics, more_topics: more })
 const effect = (/** @type {Api.ProblemRow} */ row) =>
   row.kind in PARTITION_KINDS
     ? html`<br />${partitionsTitle(row)}: ${topicLinks(row)}.`
-    : html`<br />The controller quorum lacks its vote.`;
+    : html`<br />Its controller is down too.`;
 
 /** @returns {Finding} */
 function ofPartitions(/** @type {Api.ProblemRow} */ row) {
@@ -119,19 +119,35 @@ export function certificateTone(/** @type {Api.Certificate} */ certificate) {
   return leftMs < CERTIFICATE_LIMITS_MS.bad ? "bad" : leftMs < CERTIFICATE_LIMITS_MS.warn ? "warn" : undefined;
 }
 
+/** Brokers on one machine can share a disk. They measure its free space at slightly different times. */
+const isAlike = (/** @type {Api.Directory} */ a, /** @type {Api.Directory} */ b) =>
+  a.total_bytes === b.total_bytes &&
+  diskTone(a) === diskTone(b) &&
+  Math.abs(Number(diskUsage(a)) - Number(diskUsage(b))) < 0.005;
+
 /**
- * @param {number} broker
- * @param {Api.Directory} disk
+ * Reports disks with the same size and usage as one problem.
+ * @param {Api.BrokerReport[]} reports
  * @returns {Finding[]}
  */
-function ofDisk(broker, disk) {
-  const [tone, usage] = [diskTone(disk), diskUsage(disk)];
-  if (!tone || usage === null || disk.free_bytes === null || disk.total_bytes === null) return [];
-  const state = disk.full_in_ms === null ? `is ${percent(usage)} full` : `is full in ${duration(disk.full_in_ms)}`;
-  const trend = disk.full_in_ms === null ? "" : " The estimate follows the trend of the last 24 hours.";
-  const cause = `${disk.path} has ${bytes(disk.free_bytes)} of ${bytes(disk.total_bytes)} free.${trend}`;
-  const title = `A disk of broker ${broker} ${state}`;
-  return [{ tone, title, cause, nodes: [broker], href: brokerHref(broker), area: "Broker" }];
+function ofDisks(reports) {
+  const remaining = new Set(reports.flatMap(({ broker, disks }) => (disks ?? []).map((disk) => ({ broker, disk }))));
+  const findings = [];
+  for (const { broker, disk } of remaining) {
+    const tone = diskTone(disk);
+    if (!tone || disk.free_bytes === null || disk.total_bytes === null) continue;
+    const alike = [...remaining].filter((other) => isAlike(disk, other.disk));
+    for (const other of alike) remaining.delete(other);
+    const nodes = [...new Set(alike.map((other) => other.broker))];
+    const owner = nodes.length === 1 ? `broker ${broker}` : `brokers ${nodes.join(", ")}`;
+    const state = disk.full_in_ms === null ? "is low" : `runs out in ${duration(disk.full_in_ms)}`;
+    const trend = disk.full_in_ms === null ? "" : " The estimate follows the trend of the last 24 hours.";
+    const others = alike.length > 1 ? `, like ${plural(alike.length - 1, "other path")}` : "";
+    const cause = `${disk.path} has ${bytes(disk.free_bytes)} of ${bytes(disk.total_bytes)} available${others}.${trend}`;
+    const title = `Disk space ${state} on ${owner}`;
+    findings.push({ tone, title, cause, nodes, href: brokerHref(broker), area: "Broker" });
+  }
+  return findings;
 }
 
 /**
@@ -157,7 +173,4 @@ function ofCertificates(reports) {
 }
 
 /** @returns {Finding[]} */
-export const reportFindings = (/** @type {Api.Reports} */ { reports }) => [
-  ...reports.flatMap(({ broker, disks }) => (disks ?? []).flatMap((disk) => ofDisk(broker, disk))),
-  ...ofCertificates(reports),
-];
+export const reportFindings = (/** @type {Api.Reports} */ { reports }) => [...ofDisks(reports), ...ofCertificates(reports)];

@@ -69,7 +69,10 @@ export function SkipRecord({ group }) {
   if (!topic) return null;
   const change = () => ({ group: group.name, topic, partition: Number(partition), offset });
   return html`<${ChangeDialog} name="skip-record" title="Skip the record" change=${change} retryKey=${group.members}
-    done="Skipped offset ${offset} of ${topic}-${partition}." />`;
+    done="Skipped offset ${offset} of ${topic}-${partition}.">
+    <p>The failing record is at or after offset ${offset}. If the application commits in batches, this record may be
+      ${" "}valid. Skip it only if the application's log names it.</p>
+  <//>`;
 }
 
 /** @param {Props} props */

@@ -104,7 +104,7 @@ function refusalCause(/** @type {Api.RefusalRow} */ { client, cause }) {
     case "tls":
       return `The TLS handshake fails: ${cause.reason}`;
     case "sasl":
-      return `The login fails: ${cause.reason}`;
+      return `The login fails on listener ${client.listener}: ${cause.reason.replace(/^(authentication failed: )+/i, "")}`;
     case "connection_limit":
       return `A connection limit is reached: ${cause.reason}`;
     case "record_too_large":
