@@ -75,6 +75,11 @@ def test_a_client_connects_with_the_copied_configuration(ctx, start):
     expect(visitor.link("first")).to_be_visible(timeout=60_000)
 
 
+def test_the_first_command_works(ctx, start):
+    command = start().main.locator(".command code").filter(has_text="OTTLA_BROKERS").inner_text()
+    ctx.sh("sh", "-c", command.replace(" ottla ", ' "$OTTLA_BIN" '))
+
+
 def test_a_node_on_all_addresses_has_the_host_of_the_page(ctx, browser):
     """The host name of a container is unknown outside of it."""
     port, controller, console = free_ports(3)

@@ -93,7 +93,7 @@ def test_tombstones_reach_their_keys(node, visitor, records, prefix):
         partition = dict(before.keys())[record["key"] if prefix else record["key"].decode()]
         result = apply(visitor, "produce-record", topic=by_console, key={"text": f"{prefix}{number}"})
         assert f"to partition {partition} of" in result["summary"]
-        node.ottla("produce", by_command, "-k", f"{prefix}{number}", "--tombstone")
+        node.ottla("produce", by_command, "-k", f"{prefix}{number}", "--tombstone", *([] if prefix else ["--key-encoding=int64"]))
     assert node.state(by_console) == node.state(by_command) == dict.fromkeys(before)
 
 
@@ -111,12 +111,41 @@ def test_copies_and_lines_replace_their_keys(node, visitor):
 def test_only_the_previewed_partition_is_written(node, visitor):
     topic = node.topic([{"key": "a", "value": "old", "partition": 1}], *COMPACTED)
     change = {"topic": topic, "key": {"text": "a"}}
-    assert "remains in partition 1" in str(preview(visitor, "produce-record", **change, partition=0))
+    assert "may remain in partition 1" in str(preview(visitor, "produce-record", **change, partition=0))
     assert "deletes nothing" in str(preview(visitor, "produce-record", topic=topic, key={"text": "b"}))
     seen = preview(visitor, "produce-record", **change)
     node.write(topic, [{"key": "a", "value": "new", "partition": 2}])
     assert apply(visitor, "produce-record", seen, **change)["code"] == "conflict"
     assert node.state(topic) == {("a", 1): "old", ("a", 2): "new"}
+
+
+@pytest.mark.ci
+def test_the_command_does_not_guess_a_tombstone(node):
+    topic = node.topic([{**NUMBERS[17], "partition": partition} for partition in (1, 4)], *COMPACTED)
+    before, delete = node.state(topic), ("produce", topic, "-k", "17", "--tombstone")
+    assert "--key-encoding" in node.ottla(*delete, "-p", 1, rc=1).err
+    assert "partitions 1, 4" in node.ottla(*delete, "--key-encoding=int64", rc=1).err
+    assert node.state(topic) == before
+    assert "other partitions: 4" in node.ottla(*delete, "--key-encoding=int64", "-p", 1).err
+    node.ottla(*delete, "--key-encoding=int64", "--yes")
+    assert node.state(topic) == dict.fromkeys(before)
+    assert node.ottla("produce", topic, "--json", input='{"key":17,"value":null}\n' * 2).err.count("tombstones in the input") == 1
+    assert "not compacted" in node.ottla("produce", node.topic([]), "-k", "a", "--tombstone").err
+
+
+@pytest.mark.ci
+def test_a_value_follows_only_live_values_of_a_compacted_topic(node, visitor):
+    records = [{"key": "a", "value": "live", "partition": 1}, {"key": "a", "value": "stray", "partition": 2}, {"key": "a", "partition": 2}]
+    topic, change = node.topic(records, *COMPACTED), {"key": {"text": "a"}, "value": {"text": "new"}}
+    node.write(topic, [{"key": "a", "value": "aborted", "partition": 3}], topic)
+    # A new producer with the same transactional id aborts the transaction.
+    node.write(topic, [], topic)
+    seen = preview(visitor, "produce-record", topic=topic, **change)
+    assert "partition 1 of" in seen["summary"] and "replaces the current value" in str(seen)
+    busy = node.topic(records, "--partitions", 6)
+    seen = preview(visitor, "produce-record", topic=busy, **change)
+    node.write(busy, [{"key": "a", "value": "newer", "partition": 5}])
+    assert apply(visitor, "produce-record", seen, topic=busy, **change)["summary"] == seen["summary"]
 
 
 def test_a_key_beyond_the_lookup(node, visitor):
@@ -125,6 +154,8 @@ def test_a_key_beyond_the_lookup(node, visitor):
     small = [{**record, "partition": 5} for record in CUSTOMERS]
     change = {"topic": node.topic(small + large, *COMPACTED), "key": {"text": "customer-0"}}
     assert "Enter the partition" in preview(visitor, "produce-record", **change)["message"]
+    copy = {"topic": node.topic([{"key": "customer-0"}]), "to": change["topic"], "records": [{"partition": 0, "offset": "0"}]}
+    assert "enter the partition" in preview(visitor, "send-again", **copy)["message"]
     known = preview(visitor, "produce-record", **change, key_seen_in=5)
     assert "partition 5 of" in known["summary"] and "Not all records were searched" in str(known)
 
@@ -135,6 +166,7 @@ def test_delete_a_key_of_two_partitions(node, visitor, inspect):
     visitor.open(route("topics", topic) + "?partition=4&offset=0")
     visitor.button("Delete this key").click()
     visitor.page.get_by_label("to confirm").fill(topic)
+    expect(visitor.dialog.last).to_contain_text("| OTTLA_BROKERS=")
     inspect("delete")
     visitor.apply("Delete the key", "partitions 1, 4")
     assert list(node.state(topic).values()) == [None, None]
@@ -159,7 +191,7 @@ def test_keyboard_and_layout(node, visitor, inspect):
     top = visitor.row("order-119").bounding_box()["y"]
     inspect("list")
     assert top < (340 if visitor.width == WIDE else 430)
-    visitor.row("order-119").get_by_role("link").click()
+    visitor.page.keyboard.press("j")
     expect(visitor.record).to_contain_text("offset 119")
     visitor.page.keyboard.press("ArrowDown")
     expect(visitor.record).to_contain_text("order-118")
@@ -187,7 +219,12 @@ def test_send_the_selected_rows(node, visitor, inspect):
     visitor.row("order-5").get_by_role("checkbox").click()
     visitor.row("order-3").get_by_role("checkbox").click(modifiers=["Shift"])
     inspect("selection")
-    visitor.button("Send again").click()
+    visitor.button("Export").click()
+    inspect("export")
+    with visitor.page.expect_download() as download:
+        visitor.dialog.get_by_role("button", name="Export").click()
+    assert [json.loads(line)["offset"] for line in download.value.path().read_text().splitlines()] == [5, 4, 3]
+    visitor.button("Send 3 again").click()
     expect(visitor.dialog.get_by_label("To topic")).to_have_value("")
     visitor.button("This topic").click()
     expect(visitor.dialog).to_contain_text("partition 0")

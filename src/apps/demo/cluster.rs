@@ -38,7 +38,7 @@ const SETTINGS: &[(&str, &str)] = &[
         "listener.security.protocol.map",
         "PLAINTEXT:PLAINTEXT,SHOP:SASL_PLAINTEXT,INTERNAL:PLAINTEXT,CONTROLLER:PLAINTEXT",
     ),
-    ("sasl.enabled.mechanisms", "PLAIN,SCRAM-SHA-256"),
+    ("sasl.enabled.mechanisms", "SCRAM-SHA-256,PLAIN"),
     (
         "listener.name.shop.scram-sha-256.sasl.jaas.config",
         "org.apache.kafka.common.security.scram.ScramLoginModule required;",

@@ -74,15 +74,13 @@ static REFERENCE: LazyLock<Regex> = LazyLock::new(|| regex(r"\$\{[\w.-]+:[^{}]*\
 static INVALID_VALUE: LazyLock<Regex> =
     LazyLock::new(|| regex(r"(?s)Invalid value (.*?) for configuration ([\w.-]+)"));
 /// Secrets inside a text. Each capture group is a secret.
-static EMBEDDED: LazyLock<[Regex; 6]> = LazyLock::new(|| {
+static EMBEDDED: LazyLock<[Regex; 5]> = LazyLock::new(|| {
     [
         // The password of a URL may contain a comma or an @, and a comma may also separate URLs.
         r"://[^\s:/@]*:([^\s@]+)@",
         r"://[^\s:/@]*:([^\s,]+)@",
         r"(?i)jdbc:oracle:\w+:[^\s/@]+/(\S+)@",
         r#"(?i)authorization\W{1,5}(?:basic|bearer) ([^\s"',]+)"#,
-        // HTTP headers. The hyphen distinguishes their names from the words of a message, as in "Unexpected token: x".
-        r#"(?i)(?:\w-(?:auth|key|password|secret|signature|token)|\bapi_?key)["']?[ \t]*:[ \t]*["']?([^\s"',|]+)"#,
         // Options in JAAS text, query strings, connection strings and JSON.
         r#"(?ix)
             (?: pass(?:word|wd|phrase) | pwd | secret | token | (?:access|account|api|private|secret)[._-]?key | [?&]sig )
@@ -94,6 +92,12 @@ static EMBEDDED: LazyLock<[Regex; 6]> = LazyLock::new(|| {
     .map(regex)
 });
 
+/// A secret HTTP header in a setting. In a message, the pattern would also match a subject such as `orders-key`.
+static HEADER: LazyLock<Regex> = LazyLock::new(|| {
+    regex(
+        r#"(?i)(?:\w-(?:auth|key|password|secret|signature|token)|\bapi_?key)["']?[ \t]*:[ \t]*["']?([^\s"',|]+)"#,
+    )
+});
 /// An HTTP URL. The capture group is its path.
 static URL: LazyLock<Regex> = LazyLock::new(|| regex(r#"(?i)https?://[^\s/]+(/[^\s?#"',]+)"#));
 
@@ -142,6 +146,11 @@ impl Secrets {
             }
             for secret in embedded(&blank_references(value)) {
                 self.add_value(value.get(secret).unwrap_or_default());
+            }
+            for found in HEADER.captures_iter(&blank_references(value)) {
+                if let Some(secret) = found.get(1).filter(|secret| !is_blank(secret.as_str())) {
+                    self.add_value(value.get(secret.range()).unwrap_or_default());
+                }
             }
             for secret in secrets_in_paths(key, &blank_references(value)) {
                 self.add_value(secret);
@@ -305,7 +314,13 @@ fn secrets_in_paths<'a>(key: &str, blanked: &'a str) -> Vec<&'a str> {
         secrets.extend(path.split(['/', '\0']).filter(is_token));
         let is_webhook = [key, url].iter().any(|text| text.to_lowercase().contains("hook"));
         if is_webhook && !path.contains('\0') {
-            secrets.push(path.trim_start_matches('/'));
+            // A short path may be an ordinary word, so it is masked only as a part of its URL.
+            let is_short = path.len() < PATH_TOKEN_BYTES_MIN;
+            secrets.push(if is_short {
+                url
+            } else {
+                path.trim_start_matches('/')
+            });
         }
     }
     secrets

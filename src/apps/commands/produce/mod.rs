@@ -29,7 +29,7 @@ use super::record_format::unescape;
 use super::record_input::{InputFormat, InputRecord, Notation};
 use super::{CommandError, Connection};
 use encoding::{Encoders, EncodingOptions};
-use placement::Placement;
+use placement::{KeyEncoding, Placement};
 use progress::Progress;
 
 /// Time that the command waits for the broker after a signal.
@@ -69,6 +69,9 @@ pub struct Produce {
     /// Key of the records.
     #[arg(short = 'k', long)]
     key: Option<String>,
+    /// Encoding of --key. Integers are big-endian, as in the Java client. Default: text.
+    #[arg(long, value_name = "ENCODING", requires = "key", conflicts_with_all = ["key_schema", "key_message"])]
+    key_encoding: Option<KeyEncoding>,
     /// Header of the records. Can be repeated.
     #[arg(short = 'H', long = "header", value_name = "KEY=VALUE", value_parser = header)]
     headers: Vec<(String, String)>,
@@ -82,10 +85,13 @@ pub struct Produce {
     /// Give the records the current time, instead of the timestamps in their JSON lines.
     #[arg(long, requires = "json")]
     new_timestamps: bool,
-    /// Write a record without a value, which deletes the key from a compacted topic. It goes to each partition that
+    /// Write a record without a value, which deletes the key from a compacted topic. It goes to the partition that
     /// has the key.
     #[arg(long, requires = "key", conflicts_with_all = ["values", "file", "json", "key_separator"])]
     tombstone: bool,
+    /// If several partitions have the key, write the tombstone to all of them.
+    #[arg(short = 'y', long, requires = "tombstone")]
+    yes: bool,
     /// Write all records in one transaction: after an error or Ctrl-C, consumers see none of them. Brokers abort it after
     /// 60 s; -X transaction.timeout.ms=900000 allows more time.
     #[arg(long)]
@@ -127,7 +133,7 @@ struct Writer {
     producer: Arc<Producer<()>>,
     topic: TopicWriter<()>,
     encoders: Encoders,
-    placement: Option<Placement>,
+    placement: Placement,
     progress: Arc<Progress>,
     /// Held while a record is sent. After a signal, `finish_after_signal` holds it until the process exits.
     sending: Mutex<()>,
@@ -160,12 +166,12 @@ impl Produce {
         }
         let mut writer = self.open(client.clone(), &config).await?;
         let has_keys = self.key.is_some() || self.key_separator.is_some() || self.json;
-        if has_keys && self.partition.is_none() && !self.keep_partitions {
+        if self.tombstone || (has_keys && self.partition.is_none() && !self.keep_partitions) {
             let record = self
                 .encode(&writer, InputRecord::default())
                 .map_err(CommandError::Failed)?;
             let key = record.key.map(|key| key.into_owned().into());
-            writer.placement = Placement::read(client, &self.topic, key, self.tombstone).await?;
+            writer.placement = Placement::read(client, self, key).await?;
         }
         let writer = Arc::new(writer);
         let signals = Signals::new()?;
@@ -221,7 +227,7 @@ impl Produce {
             producer,
             encoders,
             progress,
-            placement: None,
+            placement: Placement::default(),
             sending: Mutex::new(()),
             is_transactional: self.transactional,
             is_interrupted: Arc::default(),
@@ -302,12 +308,11 @@ impl Produce {
         if record.key.is_none() {
             record.key = self.key.as_ref().map(|key| key.as_bytes().into());
             record.key_notation = Notation::Text;
-            if let Some(key) = writer
-                .placement
-                .as_ref()
-                .and_then(|placement| placement.binary_key.as_ref())
+            if let (Some(key), Some(form)) = (&self.key, self.key_encoding.and_then(KeyEncoding::binary_form))
             {
-                record.key = Some(key.to_vec().into());
+                let invalid = || format!("the key '{key}' cannot be written as a {form}");
+                record.key = Some(form.encode(key.as_bytes()).ok_or_else(invalid)?.to_vec().into());
+                record.key_notation = Notation::Base64;
             }
         }
         writer.encoders.encode(&mut record)?;
@@ -336,13 +341,16 @@ impl Produce {
             writer.progress.add_sent();
             writer.topic.send(record, ()).await;
         };
-        match (&writer.placement, &record.key) {
-            (Some(placement), Some(key)) if record.value.is_none() => {
-                for partition in placement.locations.tombstone_partitions(key) {
+        if record.key.is_some() && record.value.is_none() {
+            writer.placement.warn_of_tombstone();
+        }
+        match (&writer.placement.locations, &record.key) {
+            (Some(locations), Some(key)) if self.tombstone => {
+                for partition in locations.tombstone_partitions(key) {
                     send_to(Some(partition)).await;
                 }
             }
-            (Some(placement), Some(key)) => send_to(Some(placement.locations.partition(key))).await,
+            (Some(locations), Some(key)) => send_to(Some(locations.partition(key))).await,
             _ => {
                 send_to(
                     self.partition

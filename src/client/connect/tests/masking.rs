@@ -82,7 +82,6 @@ fn secrets_are_masked_in_settings_and_in_messages() {
             "Private-Token: MARKER,A:b",
             "Private-Token: ********,A:b",
         ),
-        ("webhook.url", "https://a/MARKER", "https://a/********"),
         (
             "body",
             r#"{"client_secret": "MARKER"}"#,
@@ -96,10 +95,19 @@ fn secrets_are_masked_in_settings_and_in_messages() {
 }
 
 #[test]
+fn the_names_of_topics_and_subjects_are_not_masked() {
+    let secrets = secrets_of("webhook.url", "https://a/orders");
+    assert_eq!(
+        secrets.mask("orders-key: rejected by https://a/orders"),
+        "orders-key: rejected by ********"
+    );
+}
+
+#[test]
 fn tokens_in_the_paths_of_urls_are_masked() {
     for (url, masked) in [
         (
-            "https://hooks.example/services/T1/B2/abc",
+            "https://hooks.example/services/T1/B2/abcdef",
             "https://hooks.example/********",
         ),
         (

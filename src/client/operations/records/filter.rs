@@ -10,6 +10,11 @@ use crate::OperationError;
 pub trait RecordMatcher {
     type Error: From<OperationError>;
 
+    /// Returns whether a search of uncommitted records leaves out those of aborted transactions.
+    fn skips_aborted(&self) -> bool {
+        false
+    }
+
     /// Tests a record, possibly more than once. An error, such as an unavailable schema registry, ends the search.
     fn check(&mut self, record: &ConsumedRecord) -> impl Future<Output = Result<Verdict, Self::Error>>;
 }

@@ -20,8 +20,10 @@ use super::{RecordMatcher, ScanOptions, Search, SearchEvent, SearchRequest, Verd
 use crate::OperationError;
 use crate::lookup::find_topic;
 
-/// Number of distinct keys from which the partitioner and the encoding are inferred.
+/// Number of distinct pairs of key and partition from which the partitioner and the encoding are inferred.
 const SAMPLE_KEYS_MAX: usize = 1000;
+/// A smaller sample is no evidence for unread records.
+const SAMPLE_KEYS_MIN: usize = 10;
 /// Share of the sample that a partitioner or an encoding must explain. Topics often have a few stray records.
 const AGREEMENT_PERCENT: usize = 80;
 /// Size that is added for each record, so that the limit also applies to empty ones.
@@ -125,6 +127,8 @@ pub struct KeyLocations {
     partitions: usize,
     /// By key and partition, the timestamp of the newest value.
     found: BTreeMap<Bytes, BTreeMap<i32, i64>>,
+    /// By hash of a selected key and partition, the offset of the last record, and whether it is a tombstone.
+    last: BTreeMap<(u64, i32), (i64, bool)>,
     hasher: RandomState,
     sample: HashSet<u64>,
     /// Number of sampled keys that agree with each [`Partitioner`] and each [`BinaryForm`].
@@ -147,6 +151,7 @@ impl KeyLocations {
         Self {
             partitions,
             found,
+            last: BTreeMap::new(),
             hasher: RandomState::new(),
             sample: HashSet::new(),
             by_partitioner: [0; 2],
@@ -155,7 +160,7 @@ impl KeyLocations {
         }
     }
 
-    /// Reads the newest records of all partitions, until one of the limits is reached.
+    /// Reads the newest records of all partitions, until a limit or an error leaves the result incomplete.
     pub async fn read(
         &mut self,
         client: Arc<Client>,
@@ -163,16 +168,12 @@ impl KeyLocations {
         options: ScanOptions,
         bytes_max: usize,
         time_max: Duration,
-    ) -> Result<(), OperationError> {
-        let partitions = find_topic(&client, topic).await?.topic_partitions().collect();
-        let request = SearchRequest {
-            options: ScanOptions {
-                // An open transaction must not hide the records after its start.
-                isolation: Isolation::ReadUncommitted,
-                leader_timeout: options.leader_timeout.min(time_max / 2),
-                ..options
-            },
-            ..SearchRequest::new(partitions, 1)
+    ) {
+        let options = ScanOptions {
+            // An open transaction must not hide the records after its start.
+            isolation: Isolation::ReadUncommitted,
+            leader_timeout: options.leader_timeout.min(time_max / 2),
+            ..options
         };
         let mut reader = Reader {
             locations: self,
@@ -180,19 +181,19 @@ impl KeyLocations {
             bytes_max,
         };
         let read = async {
+            let partitions = find_topic(&client, topic).await?.topic_partitions().collect();
+            let request = SearchRequest {
+                options,
+                ..SearchRequest::new(partitions, 1)
+            };
             let mut search = Search::start(client, request).await?;
             loop {
                 if let SearchEvent::Done(coverage) = search.next(&mut reader).await? {
-                    return Ok(coverage.is_complete() && coverage.undecodable() == 0);
+                    return Ok::<_, Stop>(coverage.is_complete() && coverage.undecodable() == 0);
                 }
             }
         };
-        self.is_complete = match timeout(time_max, read).await {
-            Ok(Ok(is_complete)) => is_complete,
-            Ok(Err(Stop::Failed(error))) => return Err(error),
-            Ok(Err(Stop::Limit)) | Err(_) => false,
-        };
-        Ok(())
+        self.is_complete = matches!(timeout(time_max, read).await, Ok(Ok(true)));
     }
 
     /// Adds a location that the caller knows.
@@ -209,7 +210,7 @@ impl KeyLocations {
             let newest = found.entry(partition).or_insert(timestamp);
             *newest = timestamp.max(*newest);
         }
-        if self.sample.len() < SAMPLE_KEYS_MAX && self.sample.insert(self.hasher.hash_one(key)) {
+        if self.sample.len() < SAMPLE_KEYS_MAX && self.sample.insert(self.hasher.hash_one((key, partition))) {
             for partitioner in Partitioner::ALL {
                 self.by_partitioner[partitioner as usize] +=
                     usize::from(partitioner.partition(key, self.partitions) == partition);
@@ -220,8 +221,26 @@ impl KeyLocations {
         }
     }
 
+    fn observe_last(&mut self, key: &[u8], partition: i32, offset: i64, is_tombstone: bool) {
+        if self.found.contains_key(key) {
+            let last = self
+                .last
+                .entry((self.hasher.hash_one(key), partition))
+                .or_default();
+            *last = (offset, is_tombstone).max(*last);
+        }
+    }
+
+    fn is_deleted(&self, key: &[u8], partition: i32) -> bool {
+        matches!(
+            self.last.get(&(self.hasher.hash_one(key), partition)),
+            Some((_, true))
+        )
+    }
+
     fn is_usual(&self, keys: usize) -> bool {
-        keys > 0 && keys * 100 >= self.sample.len() * AGREEMENT_PERCENT
+        let keys_min = if self.is_complete { 1 } else { SAMPLE_KEYS_MIN };
+        keys >= keys_min && keys * 100 >= self.sample.len() * AGREEMENT_PERCENT
     }
 
     fn locations(&self, key: &[u8]) -> Option<&BTreeMap<i32, i64>> {
@@ -260,21 +279,38 @@ impl KeyLocations {
         found.or_else(|| forms.find(|(form, _)| self.is_usual(self.by_form[*form as usize])))
     }
 
-    /// Returns the partition for a new value: that of the key's newest value, or else that of the topic's partitioner.
+    /// Returns the partitions in which the key was found without a later tombstone.
+    pub fn found_partitions(&self, key: &[u8]) -> Vec<i32> {
+        let found = self.locations(key).into_iter().flat_map(BTreeMap::keys);
+        found
+            .copied()
+            .filter(|partition| !self.is_deleted(key, *partition))
+            .collect()
+    }
+
+    /// Returns the partition for a new value: that of the topic's partitioner, unless the key is only in others. Then it
+    /// is that of the key's newest value.
     pub fn partition(&self, key: &[u8]) -> i32 {
+        let usual = self
+            .partitioner()
+            .map(|partitioner| partitioner.partition(key, self.partitions));
         let found = self.locations(key).into_iter().flatten();
-        match found.max_by_key(|(_, timestamp)| **timestamp) {
-            Some((partition, _)) => *partition,
-            None => self
-                .partitioner()
-                .unwrap_or_default()
-                .partition(key, self.partitions),
-        }
+        let best = found.max_by_key(|(partition, timestamp)| {
+            (
+                !self.is_deleted(key, **partition),
+                Some(**partition) == usual,
+                **timestamp,
+            )
+        });
+        best.map(|(partition, _)| *partition)
+            .or(usual)
+            .unwrap_or_else(|| Partitioner::default().partition(key, self.partitions))
     }
 
     /// Returns the partitions that need a tombstone to delete the key. There is at least one.
     pub fn tombstone_partitions(&self, key: &[u8]) -> Vec<i32> {
         let mut partitions = BTreeSet::from([self.partition(key)]);
+        // Deleted values count too, because the transaction of their tombstone may still abort.
         partitions.extend(self.locations(key).into_iter().flat_map(BTreeMap::keys));
         let of_unread = self.partitioner().filter(|_| !self.is_complete);
         partitions.extend(of_unread.map(|partitioner| partitioner.partition(key, self.partitions)));
@@ -308,22 +344,32 @@ struct Reader<'a> {
     bytes_max: usize,
 }
 
-enum Stop {
-    Limit,
-    Failed(OperationError),
-}
+/// The lookup has failed or reached its limit.
+struct Stop;
 
 impl From<OperationError> for Stop {
-    fn from(error: OperationError) -> Self {
-        Self::Failed(error)
+    fn from(_: OperationError) -> Self {
+        Self
     }
 }
 
 impl RecordMatcher for Reader<'_> {
     type Error = Stop;
 
+    fn skips_aborted(&self) -> bool {
+        true
+    }
+
     async fn check(&mut self, consumed: &ConsumedRecord) -> Result<Verdict, Stop> {
         let (record, turn) = (&consumed.record, self.bytes / TURN_BYTES);
+        if let Some(key) = &record.key {
+            self.locations.observe_last(
+                key,
+                consumed.partition.partition,
+                record.offset,
+                record.value.is_none(),
+            );
+        }
         // A tombstone may have missed its key, so only values count.
         if let (Some(key), Some(_)) = (&record.key, &record.value) {
             self.locations
@@ -331,7 +377,7 @@ impl RecordMatcher for Reader<'_> {
         }
         self.bytes += RECORD_BYTES + record.data_bytes();
         if self.bytes > self.bytes_max {
-            return Err(Stop::Limit);
+            return Err(Stop);
         }
         if self.bytes / TURN_BYTES > turn {
             yield_now().await;
@@ -361,6 +407,18 @@ mod tests {
             [Partitioner::Crc32.partition(&key, 60)]
         );
         assert_eq!(locations.binary_form(b"007"), None);
+    }
+
+    #[test]
+    fn a_stray_record_decides_nothing() {
+        let mut locations = KeyLocations::new(60, [Bytes::from("a")]);
+        locations.observe(b"a", Partitioner::Murmur2.partition(b"a", 60), 1);
+        assert_eq!(locations.partitioner(), None);
+        for key in b'a'..=b'z' {
+            locations.observe(&[key], Partitioner::Crc32.partition(&[key], 60), 0);
+        }
+        assert_eq!(locations.found_partitions(b"a").len(), 2);
+        assert_eq!(locations.partition(b"a"), Partitioner::Crc32.partition(b"a", 60));
     }
 
     #[test]

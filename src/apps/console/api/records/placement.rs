@@ -32,24 +32,24 @@ pub async fn locate(call: &Call, topic: &str, keys: Vec<Bytes>) -> Result<KeyLoc
         && call.state.settings.shows_records
         && call.allows(Operation::Read, Resource::Topic, topic)
         && call.wait_for_quota(Measured::FetchedBytes).await.is_ok();
+    let (keys, bytes_max) = if is_compacted(call, topic) {
+        (keys, COMPACTED_BYTES_MAX)
+    } else {
+        // Only the partitioner counts. In a busy topic, the locations of a key change before the user confirms.
+        (Vec::new(), SAMPLE_BYTES_MAX)
+    };
     let mut locations = KeyLocations::new(find_target(call, topic)?.partitions.len(), keys);
     if !reads {
         return Ok(locations);
     }
-    let bytes_max = if is_compacted(call, topic) {
-        COMPACTED_BYTES_MAX
-    } else {
-        SAMPLE_BYTES_MAX
-    };
+
     let (client, options, topic) = (
         Arc::new(call.client().await?),
         scan_options(call, true),
         topic.to_owned(),
     );
     call.scan(async move {
-        locations
-            .read(client, &topic, options, bytes_max, TIME_MAX)
-            .await?;
+        locations.read(client, &topic, options, bytes_max, TIME_MAX).await;
         Ok(locations)
     })
     .await
@@ -74,7 +74,7 @@ pub fn tombstone_effects(locations: &KeyLocations, key: &[u8], partitions: &[i32
     missed.retain(|index| !partitions.contains(index));
     if evidence != KeyEvidence::Unknown && !missed.is_empty() {
         effects.push(format!(
-            "The key remains in {}. Leave the partition empty to delete it there.",
+            "The key may remain in {}. Clear the Partition field to delete it there.",
             describe_partitions(&missed)
         ));
     }

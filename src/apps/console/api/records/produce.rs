@@ -351,11 +351,14 @@ impl Produce {
             return Ok((partitions, effects));
         }
         let partition = self.partition.unwrap_or(usual);
+        let mut others = locations.found_partitions(key);
+        others.retain(|index| *index != partition);
         let warning = match evidence {
-            KeyEvidence::Found if partition != usual => {
-                Some(format!("The newest value of this key is in partition {usual}."))
-            }
-            KeyEvidence::Found if is_compacted => {
+            KeyEvidence::Found if !others.is_empty() => Some(format!(
+                "The record does not replace the values of this key in {}.",
+                describe_partitions(&others)
+            )),
+            KeyEvidence::Found if is_compacted && !locations.found_partitions(key).is_empty() => {
                 Some("The record replaces the current value of its key.".to_owned())
             }
             _ => unknown,

@@ -146,8 +146,8 @@ impl Selection {
         call.scan(read_offsets(call.clone(), runs)).await
     }
 
-    /// Chooses the missing partitions. Also returns a warning if some of them are guesses.
-    async fn place(&self, call: &Call, records: Vec<Routed>) -> Result<(Vec<Placed>, Option<String>), Error> {
+    /// Chooses the missing partitions. Also returns warnings if some of them are guesses.
+    async fn place(&self, call: &Call, records: Vec<Routed>) -> Result<(Vec<Placed>, Vec<String>), Error> {
         let unplaced = records.iter().filter(|(partition, _)| partition.is_none());
         let keys = unplaced
             .filter_map(|(_, found)| found.consumed.record.key.clone())
@@ -155,15 +155,23 @@ impl Selection {
         let locations = locate(call, &self.to, keys).await?;
         let partitions = find_target(call, &self.to)?.partitions.len().max(1) as i32;
         let is_compacted = is_compacted(call, &self.to);
-        let (mut placed, mut unknown) = (Vec::new(), 0);
+        let (mut placed, mut unknown, mut may_miss) = (Vec::new(), 0, false);
         for (partition, found) in records {
             let record = &found.consumed.record;
             let targets = match (partition, &record.key) {
                 (Some(partition), _) => vec![partition],
                 (None, None) => vec![found.consumed.partition.partition % partitions],
                 (None, Some(key)) => {
-                    unknown += usize::from(locations.evidence(key) == KeyEvidence::Unknown);
+                    let is_unknown = locations.evidence(key) == KeyEvidence::Unknown;
+                    unknown += usize::from(is_unknown);
                     if is_compacted && record.value.is_none() {
+                        if is_unknown {
+                            return Err(Error::invalid(format!(
+                                "The partition for the tombstone at offset {} of {} is unknown. Use Produce in topic {}, and enter the partition.",
+                                record.offset, found.consumed.partition, self.to
+                            )));
+                        }
+                        may_miss = !locations.is_complete() && partitions > 1;
                         locations.tombstone_partitions(key)
                     } else {
                         vec![locations.partition(key)]
@@ -182,7 +190,11 @@ impl Selection {
             count(unknown, "record"),
             self.to
         );
-        Ok((placed, (unknown > 0).then_some(warning)))
+        let mut warnings = Vec::from_iter((unknown > 0).then_some(warning));
+        if may_miss {
+            warnings.push("Not all records were searched, so a tombstone may miss its key.".to_owned());
+        }
+        Ok((placed, warnings))
     }
 
     async fn plan(
@@ -191,7 +203,7 @@ impl Selection {
         summary: String,
         records: Vec<Routed>,
     ) -> Result<(Preview, Vec<NewRecord>), Error> {
-        let (records, warning) = self.place(call, records).await?;
+        let (records, warnings) = self.place(call, records).await?;
         let total = count(records.len(), "record");
         let mut consequences = vec![format!(
             "Consumers of {} receive {total} with a new timestamp. The originals remain in {}.",
@@ -212,7 +224,7 @@ impl Selection {
                 "This includes {tombstones}. In a compacted topic, a tombstone deletes its key."
             ));
         }
-        consequences.extend(warning);
+        consequences.extend(warnings);
         let confirm = is_compacted(call, &self.to).then(|| self.to.clone());
         consequences.extend(confirm.iter().map(|topic| {
             format!("Topic {topic} is compacted. Each copy replaces the current value of its key, even a newer one.")

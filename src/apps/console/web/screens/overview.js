@@ -5,7 +5,8 @@ import { useApi } from "../lib/hooks.js";
 import { html } from "../lib/preact.js";
 import { href } from "../lib/route.js";
 import { useSession } from "../lib/session.js";
-import { Command, CopyButton } from "../ui/button.js";
+import { CopyButton } from "../ui/button.js";
+import { ClusterCommand, useListeners } from "../ui/cluster-command.js";
 import { Empty, ErrorState, Loading } from "../ui/feedback.js";
 import { bytesPerSecond, History } from "../ui/history.js";
 import { Icon } from "../ui/icon.js";
@@ -16,7 +17,7 @@ import { Badge, Bar, Bytes, Count, Unknown } from "../ui/value.js";
 import { CHARTS } from "./cluster/charts.js";
 import { diskTone, diskUsage, fullestDisk, healthFindings, reportFindings } from "./cluster/findings.js";
 import { Pending, useHealth, useReports } from "./cluster/summary.js";
-import { Connection, useListeners } from "./overview/connection.js";
+import { Connection } from "./overview/connection.js";
 import { connectorFindings, groupFindings, refusalFindings } from "./overview/findings.js";
 
 /**
@@ -55,8 +56,9 @@ function limitations(/** @type {Source[]} */ sources) {
   return [...new Set(notes)];
 }
 
-/** @param {{sources: Source[], problems: Problem[]}} props */
-function Findings({ sources, problems }) {
+/** @param {{sources: Source[], problems: Problem[], health?: Api.Health}} props */
+function Findings({ sources, problems, health }) {
+  const restarting = health?.problems.filter(({ kind }) => kind === "restarting") ?? [];
   const pending = sources.filter(({ resource }) => resource.isLoading);
   const checked = sources.filter(({ resource }) => resource.data);
   const notes = limitations(sources);
@@ -68,6 +70,7 @@ function Findings({ sources, problems }) {
         <strong>No problems found</strong><p>Checked ${subjects(checked)}.</p>
       </div></li>`
     }
+    ${restarting.map(({ message }) => html`<li><${Icon} name="info" /><div><p>${message}</p></div></li>`)}
     ${
       pending.length > 0 &&
       html`<li><${Icon} name="clock" /><div><p role="status">Checking ${subjects(pending)}…</p></div></li>`
@@ -137,15 +140,10 @@ function topicColumns(/** @type {Api.TopicRow[]} */ topics) {
   ];
 }
 
-/** The command line connects to this address unless it has the option `-b`. */
-const DEFAULT_ADDRESS = "localhost:9092";
-
-/** @param {{listener?: Api.ClientListener}} props */
-function NoTopics({ listener }) {
-  const address = listener?.bootstrap_servers[0] ?? DEFAULT_ADDRESS;
+function NoTopics() {
   return html`<${Empty} icon="topic" title="No topics yet" level="3">
     <p>Create one on the page <a href=${href(["topics"], { dialog: "create" })}>Topics</a>, or write a first record:</p>
-    <${Command} text="echo hello | ottla produce greetings${address === DEFAULT_ADDRESS ? "" : ` -b ${address}`}" />
+    <${ClusterCommand} text="echo hello | ottla produce greetings --create" />
   <//>`;
 }
 
@@ -188,7 +186,7 @@ export default function Overview() {
   const listeners = useListeners();
   const address = listeners[0]?.bootstrap_servers[0];
   const connection = address && html`<${Connection} listeners=${listeners} />`;
-  const noTopics = html`<${NoTopics} listener=${listeners[0]} />`;
+  const noTopics = html`<${NoTopics} />`;
   return html`
     <${PageHeader} title="Overview"
       status=${problems.length > 0 && html`<${Badge} tone=${tone}>${plural(problems.length, "problem")}<//>`}>
@@ -198,7 +196,7 @@ export default function Overview() {
           <${CopyButton} text=${address} label="Copy the address" />`
       }
     <//>
-    <${Findings} sources=${sources} problems=${problems} />
+    <${Findings} sources=${sources} problems=${problems} health=${health.data} />
     <${Figures} health=${health} reports=${reports} groups=${groups} connectors=${hasConnect && connectors} />
     ${
       health.data?.topics === 0

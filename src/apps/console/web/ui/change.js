@@ -3,7 +3,8 @@
 import { post } from "../lib/api.js";
 import { reloadAll } from "../lib/hooks.js";
 import { html, useEffect, useLayoutEffect, useRef, useState } from "../lib/preact.js";
-import { Button, Command } from "./button.js";
+import { Button } from "./button.js";
+import { ClusterCommand } from "./cluster-command.js";
 import { ClusterName } from "./cluster-name.js";
 import { closeAction, Dialog } from "./dialog.js";
 import { Notice } from "./feedback.js";
@@ -70,7 +71,7 @@ const PreviewDetails = ({ preview: { summary, differences, consequences, command
   <p class="preview-summary" role="status">${summary}</p>
   ${differences.length > 0 && html`<${Differences} differences=${differences} />`}
   ${consequences.length > 0 && html`<${Notice} tone="warn">${consequences.map((text) => html`<p>${text}</p>`)}<//>`}
-  ${command && html`<div><p class="hint">Equivalent command</p><${Command} text=${command} /></div>`}`;
+  ${command && html`<div><p class="hint">Equivalent command</p><${ClusterCommand} text=${command} /></div>`}`;
 
 /**
  * The button applies only the change whose preview is on the screen.

@@ -9,6 +9,7 @@ use std::ops::Range;
 
 use ottla_base::{TopicPartition, Uuid};
 use ottla_client::FetchedBatches;
+use ottla_client::TransactionOutcome;
 use ottla_peers::{Memory, Reservation};
 use ottla_storage::batch::AnyBatch;
 use tokio::task::yield_now;
@@ -279,10 +280,14 @@ impl PartitionSearch {
                     continue;
                 }
             };
-            let (offset, verdict) = (
-                found.consumed.record.offset,
-                matcher.check(&found.consumed).await?,
-            );
+            let offset = found.consumed.record.offset;
+            let is_skipped =
+                matcher.skips_aborted() && found.transaction == Some(TransactionOutcome::Aborted);
+            let verdict = if is_skipped {
+                false.into()
+            } else {
+                matcher.check(&found.consumed).await?
+            };
             if verdict.is_undecodable {
                 window.add_undecodable(offset..offset + 1, &options.memory)?;
             }

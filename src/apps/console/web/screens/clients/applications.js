@@ -3,7 +3,8 @@
 import { useApi } from "../../lib/hooks.js";
 import { html } from "../../lib/preact.js";
 import { useRoute } from "../../lib/route.js";
-import { Button, Command } from "../../ui/button.js";
+import { Button } from "../../ui/button.js";
+import { ClusterCommand } from "../../ui/cluster-command.js";
 import { Empty, Loaded } from "../../ui/feedback.js";
 import { Filter, Table, useList } from "../../ui/table.js";
 import { Ago, application, commas, None, Problems, software, throughput, TopicLink } from "./cells.js";
@@ -45,7 +46,7 @@ const COLUMNS = [
 const NoClients = () =>
   html`<${Empty} icon="client" title="No clients">
     <p>An application appears here with its first request. It needs no agent and no setting.</p>
-    <${Command} text="echo hello | ottla produce greetings" />
+    <${ClusterCommand} text="echo hello | ottla produce greetings --create" />
   <//>`;
 
 export default function Applications() {

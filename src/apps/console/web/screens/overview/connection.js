@@ -1,6 +1,5 @@
 /** The bootstrap servers of each listener, as a client configuration to copy. */
 
-import { useApi } from "../../lib/hooks.js";
 import { html } from "../../lib/preact.js";
 import { setQuery, useRoute } from "../../lib/route.js";
 import { Command, Segmented } from "../../ui/button.js";
@@ -11,13 +10,6 @@ const CLIENTS = [
   { value: "librdkafka", label: "librdkafka" },
 ];
 const SECURITY = "org.apache.kafka.common.security";
-
-/** Returns the listeners for clients. An address without a host gets the host of this page. */
-export const useListeners = () =>
-  (useApi("node").data?.listeners ?? []).map((listener) => ({
-    ...listener,
-    bootstrap_servers: listener.bootstrap_servers.map((address) => address.replace(/^:/, `${location.hostname}:`)),
-  }));
 
 /** @type {(mechanism: string, isJava: boolean) => string[]} */
 function credentials(mechanism, isJava) {

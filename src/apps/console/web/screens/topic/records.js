@@ -43,7 +43,7 @@ export default function Records({ topic, partitions, denied }) {
         <${SearchBox} value=${url.q ?? ""} onSearch=${(q) => restart({ q: q || null, all: null })} />
         <${Button} icon="play" aria-pressed=${Boolean(url.live)} onClick=${() => changeSearch({ live: !url.live })}>
           Live<//>
-        ${features.export && html`<${Export} search=${search} />`}
+        ${features.export && html`<${Export} search=${search} selected=${selection.records} />`}
         ${produce}
       </div>
       <${Options} url=${url} partitions=${partitions} />

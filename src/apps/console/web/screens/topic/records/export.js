@@ -37,15 +37,28 @@ function download(name, parts) {
   setTimeout(() => URL.revokeObjectURL(href), 60_000);
 }
 
-/** @param {{search: import("./query.js").Search}} props */
-function ExportDialog({ search }) {
+/** @typedef {{search: import("./query.js").Search, selected: Api.RecordView[]}} Props */
+
+/** Returns a search for the selected records, or for all results if none is selected. */
+function exportedSearch(/** @type {Props} */ { search, selected }) {
+  if (!selected.length) return { ...search, limit: RECORDS_MAX };
+  const partitions = [...new Set(selected.map(({ partition }) => partition))];
+  const terms = partitions.map((index) => {
+    const offsets = selected.filter(({ partition }) => partition === index).map(({ offset }) => offset);
+    return `partition == ${index} && offset in [${offsets.join()}]`;
+  });
+  return { ...search, partitions, partitions_of_key: undefined, filter: terms.join(" || "), limit: selected.length };
+}
+
+/** @param {Props} props */
+function ExportDialog({ search, selected }) {
   const hasRegistry = useSession().features.schema_registry;
   const [format, setFormat] = useState(/** @type {keyof typeof FORMATS} */ ("json"));
   const [isStarted, setStarted] = useState(false);
   const [{ count, size, progress }, setRead] = useState(NOTHING);
   const parts = useRef(/** @type {BlobPart[]} */ ([]));
   const stream = useStream(isStarted ? "records/export" : null, {
-    body: { search: { ...search, limit: RECORDS_MAX }, format },
+    body: { search: exportedSearch({ search, selected }), format },
     onItems: (chunks) => {
       const lines = chunks.flatMap((chunk) => chunk.records);
       const blob = new Blob(lines.map((line) => `${line}\n`));
@@ -64,7 +77,7 @@ function ExportDialog({ search }) {
     closeAction();
   };
   const problem = progress?.partitions.find((partition) => partition.problem)?.problem;
-  const isComplete = progress?.is_complete && !problem;
+  const isComplete = selected.length ? count === selected.length : progress?.is_complete && !problem;
   // An incomplete file is saved only on request.
   useEffect(() => {
     if (stream.status === "ended" && isComplete) save();
@@ -87,7 +100,9 @@ function ExportDialog({ search }) {
           ${
             progress
               ? `${plural(count, "record")} with ${bytes(size)}, from ${percent(progress.fraction)} of the range.`
-              : `Exports all results of the search in its order, up to ${integer(RECORDS_MAX)} records or ${bytes(BYTES_MAX)}.`
+              : selected.length
+                ? `Exports ${plural(selected.length, "selected record")}.`
+                : `Exports all results of the search in its order, up to ${integer(RECORDS_MAX)} records or ${bytes(BYTES_MAX)}.`
           }
         </p>
         ${
@@ -107,11 +122,11 @@ function ExportDialog({ search }) {
 
 /**
  * An export changes nothing, so it is not an `Action`, which a read-only console would deny.
- * @param {{search: import("./query.js").Search}} props
+ * @param {Props} props
  */
-export const Export = ({ search }) => html`
+export const Export = (props) => html`
   <${Button} icon="download" aria-haspopup="dialog" onClick=${() => setQuery({ dialog: "export" })}>Export<//>
-  ${useRoute().query.dialog === "export" && html`<${ExportDialog} search=${search} />`}`;
+  ${useRoute().query.dialog === "export" && html`<${ExportDialog} ...${props} />`}`;
 
 /**
  * Saves the bytes of a key or value as the producer has written them. An incomplete download saves nothing.

@@ -86,7 +86,9 @@ export function useNavigation(/** @type {Selection} */ selection) {
       const target = /** @type {Element} */ (event.target);
       if (event.ctrlKey || event.metaKey || event.altKey || event.shiftKey || url.dialog) return;
       // A dialog or menu has already closed if it has handled Escape.
-      if (!target.isConnected || target.closest(OWN_KEYS) || !(isOpen || target.closest(".record-table"))) return;
+      if (!target.isConnected || target.closest(OWN_KEYS)) return;
+      // Outside of the list, the arrow keys scroll the page.
+      if (!(isOpen || target.closest(".record-table") || ["j", "k"].includes(event.key))) return;
       /** @type {Lookup<string, () => unknown>} */
       const actions = {
         ArrowDown: () => step(1),

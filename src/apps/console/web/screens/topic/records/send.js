@@ -115,7 +115,7 @@ export function SendActions({ selection, ...listed }) {
       count > 0 &&
       html`<${Button} kind="quiet" icon="close" title="Clear the selection" onClick=${selection.clear}>
         ${integer(count)} selected<//>
-      <${Action} id="send" icon="send" text="Send again"><${SendAgain} ...${props} /><//>`
+      <${Action} id="send" icon="send" text="Send ${integer(count)} again"><${SendAgain} ...${props} /><//>`
     }
     ${
       props.records.some((record) => record.dead_letter) &&
