@@ -371,7 +371,7 @@ fn a_group_is_described_with_its_time_lag_and_verdict() {
     ottla.produce_json("", "{\"value\":\"a\",\"timestamp\":1000}\n");
     ottla.ok("group seek g --to start --topic t -y");
     let text = ottla.ok("group describe g --observe 100ms");
-    let verdict = "Status       no members. No consumer is running, and the group has a lag of 1 record and ";
+    let verdict = "Status       no members. The group has no members, and a lag of 1 record and ";
     assert!(text.contains(verdict) && text.contains(" d\nStatus"), "{text}");
     let groups: serde_json::Value =
         serde_json::from_str(&ottla.ok("group describe g -o json")).expect("JSON");
