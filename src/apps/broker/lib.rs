@@ -47,6 +47,7 @@ use ottla_api::data::alter_replica_log_dirs::resume_moves;
 use ottla_api::dispatch::Dispatch;
 use ottla_api::sasl::Logins;
 use ottla_base::ids::is_internal_topic;
+use ottla_base::per_core::cores;
 use ottla_base::{Clock, Uuid};
 use ottla_config::{BrokerConfig, EffectiveConfig, Key, Listener, SettingError, Settings, keys};
 use ottla_credentials::TlsListeners;
@@ -133,9 +134,11 @@ pub struct Broker {
 /// Creates the runtime for a node. It has one thread more than there are cores, because a log directory whose disk
 /// hangs may block as many threads as there are cores.
 pub fn threads() -> io::Result<tokio::runtime::Runtime> {
-    let cores = std::thread::available_parallelism().map_or(1, std::num::NonZero::get);
+    let cores = cores();
     tokio::runtime::Builder::new_multi_thread()
         .worker_threads(cores + 1)
+        // tokio's default, and a thread for each permit for CPU work: three for each core in requests, one in TLS, and tiered storage.
+        .max_blocking_threads(512 + 5 * cores)
         .enable_all()
         .build()
 }

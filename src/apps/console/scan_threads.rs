@@ -7,11 +7,12 @@
 use std::any::Any;
 use std::sync::Arc;
 use std::task::{Context, Poll, Wake, Waker};
-use std::thread::available_parallelism;
 
 use futures::future::BoxFuture;
 use futures::stream::unfold;
 use futures::{StreamExt, TryFutureExt};
+use ottla_base::background;
+use ottla_base::per_core::cores;
 use ottla_http::{BlockingPermits, Owner};
 use tokio::sync::{Notify, mpsc};
 use tokio::task::JoinSet;
@@ -47,8 +48,7 @@ impl Wake for Woken {
 impl ScanThreads {
     /// Uses at most half of the cores.
     pub fn new() -> Self {
-        let cores = available_parallelism().map_or(1, usize::from);
-        Self::with_count((cores / 2).clamp(1, THREADS_MAX))
+        Self::with_count((cores() / 2).clamp(1, THREADS_MAX))
     }
 
     pub fn with_count(threads: usize) -> Self {
@@ -74,7 +74,7 @@ impl ScanThreads {
         loop {
             let waker = Waker::from(woken.clone());
             let turn = self.0.acquire(owner).await.run(move || {
-                let poll = scan.as_mut().poll(&mut Context::from_waker(&waker));
+                let poll = background::run(|| scan.as_mut().poll(&mut Context::from_waker(&waker)));
                 (poll, scan)
             });
             match turn.await.ok_or_else(Error::internal)? {

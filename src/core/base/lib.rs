@@ -1,10 +1,11 @@
-//! Basic types shared by all crates, without threads, connections or a clock.
+//! Basic types shared by all crates.
 //!
 //! Reading order: [`ids`] (topic partitions, UUIDs), `error` (Kafka's error codes), `clock` (time as a parameter),
 //! `file_slice` (record bytes that remain in a file until `sendfile`), [`platform`] (system calls of Linux and macOS),
-//! [`schema`] (Kafka's record serialization), [`limits`].
+//! [`schema`] (Kafka's record serialization), [`limits`], [`per_core`] and [`background`] (use of the cores).
 
 pub mod address;
+pub mod background;
 mod clock;
 mod error;
 mod file_slice;
@@ -13,6 +14,7 @@ pub mod key_hash;
 pub mod limits;
 pub mod log_limit;
 pub mod parallel;
+pub mod per_core;
 pub mod platform;
 pub mod poison;
 pub mod process;

@@ -9,6 +9,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 
 use arc_swap::ArcSwap;
+use ottla_base::per_core::{CachePadded, PerCore};
 use parking_lot::Mutex;
 
 use super::bucket::TokenBucket;
@@ -38,7 +39,7 @@ pub struct ClientQuotas {
     fetched_bytes: Quota<ClientRate>,
     request_time: Quota<ClientRate>,
     partition_changes: Quota<TokenBucket>,
-    exempt_time: Mutex<WindowedRate>,
+    exempt_time: PerCore<Mutex<WindowedRate>>,
 }
 
 /// Limits of each quota type.
@@ -59,7 +60,7 @@ impl ClientQuotas {
             fetched_bytes: Quota::new(windows),
             request_time: Quota::new(windows),
             partition_changes: Quota::new(changes),
-            exempt_time: Mutex::default(),
+            exempt_time: PerCore::default(),
         }
     }
 
@@ -118,15 +119,17 @@ impl ClientQuotas {
     /// Records the time of a request that no quota applies to, in the unit of [`Measured::RequestTime`].
     pub fn record_exempt_time(&self, amount: f64, now_ms: i64) {
         self.exempt_time
+            .local()
             .lock()
             .record(self.request_time.windows, amount, now_ms);
     }
 
     /// Returns the time of the exempt requests in the last windows, in percent of one thread.
     pub fn exempt_time(&self, now_ms: i64) -> f64 {
-        self.exempt_time
-            .lock()
-            .per_second(self.request_time.windows, now_ms)
+        let rates = self.exempt_time.iter();
+        rates
+            .map(|rate| rate.lock().per_second(self.request_time.windows, now_ms))
+            .sum()
     }
 
     /// Returns the usage of the entities that have a quota and were active in the last windows, by user and client id.
@@ -253,7 +256,7 @@ struct Quota<M> {
     windows: Windows,
     limits: ArcSwap<Limits>,
     hasher: RandomState,
-    shards: [Mutex<Meters<M>>; SHARDS],
+    shards: [CachePadded<Mutex<Meters<M>>>; SHARDS],
 }
 
 impl<M: Meter> Quota<M> {

@@ -3,7 +3,7 @@
 //! A batch is validated on the reactor thread that received it. Most validations take microseconds, less than a handoff
 //! to another thread. If a batch decompresses to more than a limit, its validation continues on the same thread, and
 //! the runtime moves the other tasks to another thread first (`run_blocking`). Requests of a connection therefore
-//! stay in order, and nothing is decompressed twice.
+//! stay in order, and nothing is decompressed twice. The codecs then yield the core to cheaper requests ([`background`]).
 //!
 //! If all permits for such work are in use, the request waits for one and the validation of the batch starts again.
 //! Requests with very many elements are handled in the same way.
@@ -15,11 +15,12 @@ use std::future::poll_fn;
 use std::pin::pin;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
-use std::thread::available_parallelism;
 use std::time::{Duration, Instant};
 
 use futures::FutureExt;
 use futures::future::BoxFuture;
+use ottla_base::background;
+use ottla_base::per_core::cores;
 use ottla_storage::batch::{LongWork, WorkBudget};
 use ottla_tasks::run_blocking;
 use tokio::sync::{Semaphore, SemaphorePermit};
@@ -79,7 +80,7 @@ pub struct CpuPermits {
 impl CpuPermits {
     /// `memory_bytes` is the memory that this process may use, if it is known.
     pub fn new(memory_bytes: Option<usize>) -> Self {
-        let cores = available_parallelism().map_or(1, std::num::NonZero::get);
+        let cores = cores();
         let half = || Arc::new(Semaphore::new(tasks_max(cores.div_ceil(2), memory_bytes)));
         Self {
             work: Arc::new(Semaphore::new(tasks_max(cores, memory_bytes))),
@@ -113,7 +114,7 @@ impl CpuPermits {
         let mut tasks = JoinSet::new();
         tasks.spawn(async move {
             let _permit = permits.acquire_owned().await;
-            run_blocking(work)
+            run_blocking(|| background::run(work))
         });
         tasks.join_next().await?.ok()
     }
@@ -171,7 +172,7 @@ impl CpuPermits {
 impl LongWork for &CpuPermits {
     fn run<T>(&self, work: impl FnOnce() -> T) -> Option<T> {
         let _permit = self.work.try_acquire().ok()?;
-        Some(run_blocking(work))
+        Some(run_blocking(|| background::run(work)))
     }
 }
 

@@ -1,10 +1,12 @@
 //! Request context for handlers.
 
+use std::ops::Deref;
 use std::sync::Arc;
 
 use arc_swap::ArcSwap;
 use kafka_protocol::protocol::StrBytes;
 use ottla_base::Clock;
+use ottla_base::per_core::CachePadded;
 use ottla_config::{BrokerConfig, SettingError};
 use ottla_coordinator_runtime::{
     DeadLetterWriter, EndOffsets, GroupCoordinator, MarkerWriter, SharePersister, TransactionCoordinator,
@@ -110,10 +112,28 @@ impl Node {
     }
 }
 
+/// A reference to the node with a reference count of its own. Each core has one, because every request clones it.
+#[derive(Clone)]
+pub struct NodeRef(Arc<CachePadded<Arc<Node>>>);
+
+impl From<Arc<Node>> for NodeRef {
+    fn from(node: Arc<Node>) -> Self {
+        Self(Arc::new(CachePadded::new(node)))
+    }
+}
+
+impl Deref for NodeRef {
+    type Target = Arc<Node>;
+
+    fn deref(&self) -> &Arc<Node> {
+        &self.0
+    }
+}
+
 /// Context of one request. Cheap to clone, so that handlers can move it into a future.
 #[derive(Clone)]
 pub struct Ctx {
-    pub node: Arc<Node>,
+    pub node: NodeRef,
     pub api_key: i16,
     pub api_version: i16,
     pub correlation_id: i32,

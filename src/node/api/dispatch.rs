@@ -7,6 +7,7 @@ use kafka_protocol::messages::ApiKey;
 use kafka_protocol::protocol::StrBytes;
 use ottla_activity::{Cause, RefusedClient};
 use ottla_base::ErrorCode;
+use ottla_base::per_core::{PerCore, cores};
 use ottla_metadata::image::ConfigKind;
 use ottla_wire::header::{RequestHeader, ResponseHeader};
 use ottla_wire::service::{ConnectionInfo, Service};
@@ -15,7 +16,7 @@ use tracing::error;
 
 use super::authorizer::Operation;
 use super::cpu_permits::{Pool, poll_blocking};
-use super::ctx::{Ctx, Node};
+use super::ctx::{Ctx, Node, NodeRef};
 use super::request_log::LoggedRequest;
 use super::table::{Class, Forwarding, Handler, Row};
 use super::{activity, cluster, forwarding, repairs, request_metrics, sasl, table, throttle};
@@ -61,11 +62,13 @@ fn may_be_superseded(node: &Node) -> bool {
 /// Request service of the node, as used by `net`.
 pub struct Dispatch {
     node: Arc<Node>,
+    references: PerCore<NodeRef>,
 }
 
 impl Dispatch {
     pub fn new(node: Arc<Node>) -> Self {
-        Self { node }
+        let references = PerCore::new(cores(), || node.clone().into());
+        Self { node, references }
     }
 }
 
@@ -111,7 +114,8 @@ impl Dispatch {
         let Some(handler) = handler(row, connection, header.api_version) else {
             return unsupported(&header);
         };
-        let ctx = context(&self.node, connection, header, frame_bytes);
+        let node = self.references.local();
+        let ctx = context(node, connection, header, frame_bytes);
         let version = ctx.api_version;
         ctx.record_request(row);
         let started = self.node.meters.start_timer(row, version, connection);
@@ -136,7 +140,7 @@ impl Dispatch {
         }
         Ok(match started {
             Some(started) => request_metrics::record_when_ready(
-                &self.node,
+                node,
                 row,
                 version,
                 connection,
@@ -166,13 +170,16 @@ impl Dispatch {
         if version != supported {
             return Err(WireError::UnsupportedVersion { key, version });
         }
-        Ok(handle(context(&self.node, connection, header, body.len()), body))
+        Ok(handle(
+            context(self.references.local(), connection, header, body.len()),
+            body,
+        ))
     }
 }
 
 /// Handles a request that another broker has forwarded, as if the client were connected to this controller.
 pub(super) fn handle_forwarded(
-    node: &Arc<Node>,
+    node: &NodeRef,
     client: &Arc<ConnectionInfo>,
     mut frame: Bytes,
 ) -> Result<MaybeReady<Response>, ErrorCode> {
@@ -194,7 +201,7 @@ fn handler(row: &Row, connection: &ConnectionInfo, version: i16) -> Option<Handl
 }
 
 fn context(
-    node: &Arc<Node>,
+    node: &NodeRef,
     connection: &Arc<ConnectionInfo>,
     header: RequestHeader,
     frame_bytes: usize,

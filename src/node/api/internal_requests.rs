@@ -27,7 +27,7 @@ impl Ctx {
         };
         let connection = ConnectionInfo::new(Arc::new(listener), peer, peer).certified(principal);
         Self {
-            node: node.clone(),
+            node: node.clone().into(),
             api_key: NO_API,
             api_version: 0,
             correlation_id: 0,

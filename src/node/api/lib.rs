@@ -47,5 +47,5 @@ mod topics;
 mod txn;
 mod users;
 
-pub use ctx::{Ctx, Node};
+pub use ctx::{Ctx, Node, NodeRef};
 pub use ottla_wire::{MaybeReady, Response};

@@ -1,17 +1,17 @@
 //! Number, duration and size of requests by API and version, like Kafka's RequestMetrics.
 //!
-//! Each request costs one addition to a counter that few threads share. Only every sixteenth Produce and Fetch request
+//! Each request costs one addition to a counter of its core. Only every sixteenth Produce and Fetch request
 //! is timed, because reading the clock is more expensive than counting.
 
-use std::cell::Cell;
-use std::sync::atomic::{AtomicU32, AtomicU64, AtomicUsize, Ordering};
-use std::sync::{Arc, OnceLock};
+use std::sync::OnceLock;
+use std::sync::atomic::{AtomicU32, AtomicU64, Ordering};
 use std::time::{Duration, Instant};
 
+use ottla_base::per_core::{PerCore, cores};
 use ottla_wire::service::ConnectionInfo;
 use parking_lot::Mutex;
 
-use super::ctx::Node;
+use super::ctx::NodeRef;
 use super::event_counts::EventCounts;
 use super::request_failures::RequestFailures;
 use super::table::{Class, ROWS, Row};
@@ -23,7 +23,6 @@ const FETCH_NAMES: [&str; 2] = ["FetchConsumer", "FetchFollower"];
 /// Number of API names whose durations are recorded separately.
 const NAMES: usize = ROWS.len() + FETCH_NAMES.len();
 
-const STRIPES: usize = 8;
 const TIMED_EACH: u64 = 16;
 
 /// Index of the first counter of each API, which has one counter per version. The counters of follower fetches come
@@ -64,27 +63,9 @@ const QUANTITIES: usize = 4;
 pub struct RequestMetrics {
     pub failures: RequestFailures,
     pub events: EventCounts,
-    stripes: [Stripe; STRIPES],
+    counters: PerCore<[AtomicU64; COUNTERS]>,
     histograms: [OnceLock<Box<[Histogram; QUANTITIES]>>; NAMES],
     started_at: Instant,
-}
-
-/// Counters shared by a subset of the threads. Aligned to avoid false sharing.
-#[repr(align(128))]
-struct Stripe([AtomicU64; COUNTERS]);
-
-thread_local! {
-    /// Index of the counter stripe that this thread uses.
-    static STRIPE_INDEX: Cell<Option<usize>> = const { Cell::new(None) };
-}
-
-fn stripe() -> usize {
-    static NEXT: AtomicUsize = AtomicUsize::new(0);
-    STRIPE_INDEX.get().unwrap_or_else(|| {
-        let index = NEXT.fetch_add(1, Ordering::Relaxed) % STRIPES;
-        STRIPE_INDEX.set(Some(index));
-        index
-    })
 }
 
 /// Number of requests of one API and version.
@@ -100,7 +81,7 @@ impl Default for RequestMetrics {
         Self {
             failures: RequestFailures::default(),
             events: EventCounts::default(),
-            stripes: std::array::from_fn(|_| Stripe(std::array::from_fn(|_| AtomicU64::new(0)))),
+            counters: PerCore::new(cores(), || std::array::from_fn(|_| AtomicU64::new(0))),
             histograms: std::array::from_fn(|_| OnceLock::new()),
             started_at: Instant::now(),
         }
@@ -135,13 +116,13 @@ impl RequestMetrics {
         } else {
             FIRST[row.key as usize]
         };
-        &self.stripes[stripe()].0[first + (version - row.versions.start()) as usize]
+        &self.counters.local()[first + (version - row.versions.start()) as usize]
     }
 
     fn sum(&self, counter: usize) -> u64 {
-        let stripes = self.stripes.iter();
-        stripes
-            .map(|stripe| stripe.0[counter].load(Ordering::Relaxed))
+        self.counters
+            .iter()
+            .map(|counters| counters[counter].load(Ordering::Relaxed))
             .sum()
     }
 
@@ -223,7 +204,7 @@ pub(super) fn is_for_replica(row: &Row, connection: &ConnectionInfo) -> bool {
 
 /// Records the duration of a request when its response is ready, and the errors that its handler has not counted.
 pub(super) fn record_when_ready(
-    node: &Arc<Node>,
+    node: &NodeRef,
     row: &'static Row,
     version: i16,
     connection: &ConnectionInfo,
@@ -299,7 +280,9 @@ impl Default for Histogram {
 impl Histogram {
     fn record(&self, value: u64, since_start: Duration) {
         let minute = since_start.as_secs() / 60;
-        if self.minute.fetch_max(minute, Ordering::Relaxed) < minute {
+        if self.minute.load(Ordering::Relaxed) < minute
+            && self.minute.fetch_max(minute, Ordering::Relaxed) < minute
+        {
             for (bucket, expired) in self.buckets.iter().zip(&mut *self.expired.lock()) {
                 let half = bucket.load(Ordering::Relaxed).div_ceil(2);
                 bucket.fetch_sub(half, Ordering::Relaxed);

@@ -6,6 +6,7 @@
 use std::sync::Arc;
 
 use bytes::{Buf, BufMut, BytesMut};
+use ottla_base::per_core::{PerCore, cores};
 use parking_lot::Mutex;
 
 use super::limits::NetLimits;
@@ -17,13 +18,14 @@ use super::unsent::UnsentResponses;
 const BUFFER_BYTES: usize = 128 << 10;
 /// Buffers that have grown for large requests are kept up to this size.
 const BUFFER_BYTES_MAX: usize = 2 << 20;
-/// Limit for all free buffers together.
-const FREE_BYTES_MAX: usize = 8 << 20;
+/// Limit for the free buffers of a core.
+const FREE_BYTES_MAX: usize = 4 << 20;
+/// The free buffers of all cores take at most `queued.max.request.bytes` divided by this number. With less memory, cores share them.
+const REQUEST_MEMORY_PART: usize = 4;
 
 /// The free buffers of a server, and the limits for what its connections keep in memory.
-#[derive(Default)]
 pub struct BufferPool {
-    free: Mutex<Free>,
+    free: PerCore<Mutex<Free>>,
     /// Memory limit for all requests, if there is one.
     pub requests: Option<Arc<RequestMemory>>,
     pub unsent: Arc<UnsentResponses>,
@@ -35,19 +37,33 @@ struct Free {
     bytes: usize,
 }
 
+/// Has one list of free buffers, so that a test does not depend on its core.
+#[cfg(test)]
+impl Default for BufferPool {
+    fn default() -> Self {
+        Self {
+            free: PerCore::new(1, Mutex::default),
+            requests: None,
+            unsent: Arc::default(),
+        }
+    }
+}
+
 impl BufferPool {
     pub fn new(limits: &NetLimits) -> Self {
+        let lists_max =
+            limits.all_request_bytes_max.unwrap_or(usize::MAX) / REQUEST_MEMORY_PART / FREE_BYTES_MAX;
         let requests = limits.all_request_bytes_max.map(RequestMemory::new);
         Self {
             requests: requests.map(Arc::new),
             unsent: Arc::new(UnsentResponses::new(limits.all_unsent_bytes_max)),
-            ..Self::default()
+            free: PerCore::new(cores().min(lists_max), Mutex::default),
         }
     }
 
     /// Returns an empty buffer.
     pub fn take(&self) -> BytesMut {
-        let mut free = self.free.lock();
+        let mut free = self.free.local().lock();
         let Some(buffer) = free.buffers.pop() else {
             drop(free);
             return BytesMut::with_capacity(BUFFER_BYTES);
@@ -69,7 +85,7 @@ impl BufferPool {
         if !is_whole {
             return Some(buffer);
         }
-        let mut free = self.free.lock();
+        let mut free = self.free.local().lock();
         if (BUFFER_BYTES..=BUFFER_BYTES_MAX).contains(&buffer.capacity())
             && free.bytes + buffer.capacity() <= FREE_BYTES_MAX
         {
@@ -85,7 +101,7 @@ mod tests {
     use super::*;
 
     fn free_bytes(pool: &BufferPool) -> usize {
-        pool.free.lock().bytes
+        pool.free.local().lock().bytes
     }
 
     #[test]

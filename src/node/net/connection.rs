@@ -10,6 +10,7 @@ use std::io;
 use std::mem;
 use std::pin::{Pin, pin};
 use std::sync::Arc;
+use std::task::Poll;
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -20,7 +21,7 @@ use ottla_wire::{MaybeReady, Next, Response};
 use thiserror::Error;
 use tokio::io::Interest;
 use tokio::sync::watch;
-use tokio::task::yield_now;
+use tokio::task::{unconstrained, yield_now};
 use tokio::time::{Instant, Sleep, sleep_until, timeout};
 
 use super::buffers::BufferPool;
@@ -181,9 +182,9 @@ enum Event {
 }
 
 impl<T: Transport> Connection<T> {
-    async fn run(&mut self, mut stop: watch::Receiver<bool>) -> Result<Never, Closed> {
+    async fn run(&mut self, stop: watch::Receiver<bool>) -> Result<Never, Closed> {
         let mut alarm = pin!(sleep_until(self.deadline()));
-        let mut stopping = pin!(stop.wait_for(|stopping| *stopping));
+        let mut stopping = pin!(shutdown(stop));
         loop {
             match self.next_event(alarm.as_mut(), stopping.as_mut()).await {
                 Event::Readable => self.read()?,
@@ -499,6 +500,20 @@ impl<T: Transport> Connection<T> {
             tokio::spawn(timeout(limits.drain_max, in_flight.for_each(|_| ready(()))));
         }
     }
+}
+
+/// Waits for the shutdown of the server. Each poll of the channel takes a lock that all connections share, so it is only polled to register
+/// the task, and after a change. The future must stay in one task.
+async fn shutdown(mut stop: watch::Receiver<bool>) {
+    let (changes, mut is_registered) = (stop.clone(), false);
+    let mut stopping = pin!(unconstrained(stop.wait_for(|stopping| *stopping)));
+    poll_fn(|context| {
+        if mem::replace(&mut is_registered, true) && matches!(changes.has_changed(), Ok(false)) {
+            return Poll::Pending;
+        }
+        stopping.as_mut().poll(context).map(drop)
+    })
+    .await;
 }
 
 /// Waits until the socket accepts more data, after yielding to other tasks if the transport needs that. Errors are

@@ -13,6 +13,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicI64, Ordering};
 
 use bytes::Bytes;
+use ottla_base::per_core::CachePadded;
 use tokio::sync::Notify;
 use tracing::warn;
 
@@ -23,7 +24,9 @@ pub const SHORT_REQUEST_BYTES: usize = 64 << 10;
 pub struct RequestMemory {
     bytes_max: i64,
     /// Negative while the limit is exceeded.
-    free_bytes: AtomicI64,
+    free_bytes: CachePadded<AtomicI64>,
+    /// Every read from a socket needs this. Unlike `free_bytes`, it rarely changes, so it stays in the caches of all cores.
+    is_scarce: AtomicBool,
     /// Whether a request currently exceeds the limit. Only one at a time may do so.
     is_exceeded: AtomicBool,
     freed: Notify,
@@ -42,7 +45,8 @@ impl RequestMemory {
         let bytes_max = i64::try_from(bytes_max).unwrap_or(i64::MAX);
         Self {
             bytes_max,
-            free_bytes: AtomicI64::new(bytes_max),
+            free_bytes: CachePadded::new(AtomicI64::new(bytes_max)),
+            is_scarce: AtomicBool::new(false),
             is_exceeded: AtomicBool::new(false),
             freed: Notify::new(),
         }
@@ -50,7 +54,15 @@ impl RequestMemory {
 
     /// Returns whether more than half of the limit is in use.
     pub fn is_scarce(&self) -> bool {
-        self.free_bytes.load(Ordering::Acquire) < self.bytes_max / 2
+        self.is_scarce.load(Ordering::Relaxed)
+    }
+
+    /// A race can leave a wrong value until the next change. That affects only the size of reads.
+    fn update_scarcity(&self) {
+        let is_scarce = self.free_bytes.load(Ordering::Acquire) < self.bytes_max / 2;
+        if is_scarce != self.is_scarce() {
+            self.is_scarce.store(is_scarce, Ordering::Relaxed);
+        }
     }
 
     /// Creates an empty claim for a request of which no data has arrived yet.
@@ -83,6 +95,7 @@ impl Claim {
         }
         let Ok(before) = taken else { return false };
         self.bytes += more;
+        memory.update_scarcity();
         if before > 0 && before <= more {
             let bytes_max = memory.bytes_max;
             warn!(
@@ -125,6 +138,7 @@ impl Claim {
 impl Drop for Claim {
     fn drop(&mut self) {
         let before = self.memory.free_bytes.fetch_add(self.bytes, Ordering::AcqRel);
+        self.memory.update_scarcity();
         if self.may_exceed {
             self.memory.is_exceeded.store(false, Ordering::Release);
         }

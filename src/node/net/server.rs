@@ -7,6 +7,7 @@ use std::time::Duration;
 
 use arc_swap::ArcSwap;
 use ottla_activity::{Cause, RefusedClient};
+use ottla_base::per_core::cores;
 use ottla_base::platform;
 use ottla_config::Listener;
 use ottla_security::tls::Identity;
@@ -124,8 +125,7 @@ impl Server {
         which: impl Fn(&Listener) -> bool,
         identity: impl Fn(&str) -> Option<Arc<ArcSwap<Identity>>>,
     ) -> Result<(), ListenError> {
-        let cores = std::thread::available_parallelism().map_or(1, std::num::NonZero::get);
-        let signers = Arc::new(Semaphore::new(cores));
+        let signers = Arc::new(Semaphore::new(cores()));
         let (served, waiting): (Vec<_>, Vec<_>) =
             self.bound.drain(..).partition(|bound| which(&bound.listener));
         self.bound = waiting;

@@ -16,6 +16,7 @@ use ottla_tasks::spawn_blocking;
 use parking_lot::Mutex;
 
 use crate::http::Connector;
+use crate::signing::YieldingSha256;
 
 /// Time after which a file with credentials is read again.
 const CREDENTIALS_TTL: Duration = Duration::from_secs(10);
@@ -87,7 +88,7 @@ fn s3(bucket: &str, settings: &PluginSettings<'_>) -> Result<AmazonS3Builder, Se
             builder = builder.with_config(key, value);
         }
     }
-    builder = with_profile(builder);
+    builder = with_profile(builder).with_crypto_provider(Arc::new(YieldingSha256));
     if let Some(path) = settings.get("storage.aws.credentials.file") {
         builder = builder.with_credentials(CredentialsFile::new(path.into(), None));
     }

@@ -3,12 +3,15 @@
 //! A copy may become the only one, so its batches are verified first. The offset and time indexes are built from them, because the local
 //! ones have no checksum.
 
+use std::fs::File;
+use std::io;
 use std::ops::Range;
 use std::os::unix::fs::FileExt as _;
 use std::sync::Arc;
 
 use bytes::Bytes;
 use crc_fast::{CrcAlgorithm, Digest};
+use ottla_base::background;
 use ottla_base::ids::random_id;
 use ottla_base::{TopicIdPartition, TopicPartition, Uuid};
 use ottla_config::tiered::TieredSettings;
@@ -34,6 +37,8 @@ use crate::upload::{PART_BYTES, PARTS_IN_FLIGHT};
 
 /// Bytes between the entries of the remote indexes. Reads need no more precision, because they download larger ranges.
 const INDEX_INTERVAL_BYTES: u64 = 64 << 10;
+/// Size of a read from a segment file, after which the thread may yield its core.
+const READ_BYTES: usize = 128 << 10;
 
 /// Returns the memory that an upload needs.
 pub fn memory_bytes(settings: &TieredSettings) -> u64 {
@@ -124,7 +129,7 @@ impl Tier {
         let _permit = self.uploads.acquire().await;
         let (id, tier, replica) = (partition.id(), self.clone(), partition.clone());
         let (source, new) = spawn_blocking(move || -> Result<_> {
-            let source = Source::verified(&replica, base_offset)?;
+            let source = background::run(|| Source::verified(&replica, base_offset))?;
             let key_id = tier.store.settings.encryption_key_id.as_ref();
             let new = Attempt {
                 record: tier.segment_record(&replica, &source),
@@ -310,10 +315,8 @@ impl Tier {
                 .await;
             let piece;
             (piece, encoder, digest) = spawn_blocking(move || -> Result<_> {
-                let mut plain = vec![0; len as usize];
-                file.read_exact_at(&mut plain, position)
+                let plain = background::run(|| read_piece(&file, position, len, &mut digest))
                     .map_err(TierError::local)?;
-                digest.update(&plain);
                 Ok((encoder.encode(plain).map_err(TierError::Local)?, encoder, digest))
             })
             .await??;
@@ -420,6 +423,7 @@ impl Source {
                     .extend([relative_offset, (found.position as u32).to_be_bytes()].as_flattened());
                 source.time_index.extend(newest.take().unwrap_or_default());
                 indexed_position = found.position;
+                background::yield_if_due();
             }
         }
         source.checksum = digest.finalize();
@@ -438,4 +442,15 @@ impl Source {
         }
         Ok(source)
     }
+}
+
+/// Reads a range of a segment file, and adds it to `digest`.
+fn read_piece(file: &File, position: u64, len: u64, digest: &mut Digest) -> io::Result<Vec<u8>> {
+    let mut piece = vec![0; len as usize];
+    for (part, position) in piece.chunks_mut(READ_BYTES).zip((position..).step_by(READ_BYTES)) {
+        file.read_exact_at(part, position)?;
+        digest.update(part);
+        background::yield_if_due();
+    }
+    Ok(piece)
 }

@@ -5,6 +5,8 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
+use ottla_base::background;
+use ottla_base::per_core::cores;
 use ottla_base::{TopicIdPartition, Uuid};
 use ottla_config::{Settings, keys};
 use ottla_replica::Partition;
@@ -24,7 +26,7 @@ use crate::format::indexes::decode_aborted;
 use crate::format::manifest::IndexKind;
 use crate::layout::Layout;
 use crate::limits::{Budget, Pacer};
-use crate::schedule::{LEASE, Lookup, Schedule};
+use crate::schedule::{LEASE, Lookup, Schedule, Sequences};
 use crate::segments::RemoteSegment;
 use crate::store::{INDEXES, LOG};
 use crate::waits::{Wait, Waits};
@@ -41,6 +43,7 @@ pub type ExtentKey = (Uuid, usize);
 pub struct Downloads {
     layouts: Cache<Uuid, Layout>,
     pub schedule: Mutex<Schedule<ExtentKey, Download, Arc<Extent>>>,
+    pub sequences: Mutex<Sequences<TopicIdPartition>>,
     /// Notified when a queued download may be able to start.
     schedule_changed: Notify,
     download_ended: Notify,
@@ -74,10 +77,10 @@ pub struct Download {
 impl Downloads {
     /// Must be called on the runtime.
     pub fn new(memory_bytes: u64, waits: &Waits) -> Self {
-        let cores = std::thread::available_parallelism().map_or(1, std::num::NonZero::get);
         let reporter = Arc::new(Reporter::new(waits.clone()));
         Self {
             schedule: Mutex::new(Schedule::new(memory_bytes / 64 * 37)),
+            sequences: Mutex::default(),
             index_memory: Budget::new(memory_bytes / 8),
             response_memory: Budget::new(memory_bytes / 8),
             response_bytes_max: (memory_bytes / 32) as usize,
@@ -89,7 +92,7 @@ impl Downloads {
             schedule_changed: Notify::new(),
             download_ended: Notify::new(),
             reporter,
-            threads: Semaphore::new(cores.div_ceil(2)),
+            threads: Semaphore::new(cores().div_ceil(2)),
             pacer: Pacer::default(),
         }
     }
@@ -351,6 +354,6 @@ impl Tier {
         work: impl FnOnce() -> Result<T> + Send + 'static,
     ) -> Result<T> {
         let _permit = self.downloads.threads.acquire().await;
-        spawn_blocking(work).await?
+        spawn_blocking(|| background::run(work)).await?
     }
 }

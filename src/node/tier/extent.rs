@@ -3,6 +3,7 @@
 use std::ops::Range;
 
 use bytes::Bytes;
+use ottla_base::background;
 use ottla_base::limits::DECOMPRESSED_BATCH_BYTES_MAX;
 use ottla_storage::FoundTimestamp;
 use ottla_storage::batch::{AnyBatch, find_record};
@@ -42,6 +43,7 @@ impl Extent {
             } else if found.position - marked_position >= MARK_INTERVAL_BYTES {
                 marks.push((offsets.end, found.position));
                 marked_position = found.position;
+                background::yield_if_due();
             }
             offsets.end = found.batch.next_offset();
             has_transactions |= matches!(found.batch, AnyBatch::Current(header) if header.is_transactional());

@@ -18,6 +18,7 @@ use object_store::client::{
     HttpResponseBody, HttpService,
 };
 use object_store::{ClientConfigKey as Key, ClientOptions};
+use ottla_base::background;
 use parking_lot::Mutex;
 use reqwest::{Certificate, NoProxy, Proxy};
 use tokio::time::{Instant, timeout, timeout_at};
@@ -163,6 +164,7 @@ where
     B: Body<Data = Bytes, Error = HttpError> + Send + Sync + Unpin + 'static,
 {
     let frames = stream::try_unfold(body, |mut body| async move {
+        background::yield_if_due();
         let frame = timeout(STALL_TIMEOUT, body.frame()).await;
         let frame = frame.map_err(|_| stalled(HttpErrorKind::Timeout))?.transpose()?;
         Ok::<_, HttpError>(frame.map(|frame| (frame, body)))
@@ -209,6 +211,7 @@ impl Body for ObservedBody {
                 _ => return Poll::Ready(None),
             }
         }
+        background::yield_if_due();
         let len = self.current.len().min(PIECE_BYTES);
         self.taken_bytes += len as u64;
         let extended = Instant::now() + stall_timeout(self.factor * self.taken_bytes.min(SEND_BUFFER_BYTES));

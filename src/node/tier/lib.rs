@@ -4,7 +4,7 @@
 //! The partitions use this crate only through [`RemoteTier`](ottla_replica::remote::RemoteTier).
 //!
 //! Reading order: `format` (objects and records), `segments` (the remote segments of a partition, and which of them belong to a log),
-//! `metadata` (the topic), `store`, `backend` and `http` (the object store), `tasks` (which partitions need work), `maintenance` (retention and
+//! `metadata` (the topic), `store`, `backend`, `http`, `signing` and `transfers` (the object store), `tasks` (which partitions need work), `maintenance` (retention and
 //! deletion), `completeness`, `copy` and `upload`, `read`, `layout` and `extent`, `download`, `schedule` and `cache`, `follower`, `waits`, `inventory` and `restore`.
 
 #![deny(clippy::indexing_slicing)]
@@ -29,8 +29,10 @@ mod read;
 mod restore;
 mod schedule;
 mod segments;
+mod signing;
 mod store;
 mod tasks;
+mod transfers;
 mod upload;
 mod waits;
 

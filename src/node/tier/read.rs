@@ -1,7 +1,7 @@
 //! Reads of consumers, and lookups by timestamp.
 //!
 //! A read never waits for the store. It queues the downloads that it needs, and the request waits like one at the log end. A reader
-//! that continues through an extent starts the download of the following ones.
+//! that continues through several extents starts the download of the following ones.
 
 use std::ops::Range;
 use std::sync::Arc;
@@ -281,7 +281,7 @@ impl Tier {
             read_end == size_bytes && uses_all(reader, options.offset..extent.offsets.end),
         );
         if let Some(window) = window {
-            self.read_ahead(partition, found, window.clamp(WINDOW_MIN, WINDOW_MAX));
+            self.read_ahead(partition, found, window);
         }
         Ok(ReadResult {
             downloaded: Some(records),
@@ -291,7 +291,11 @@ impl Tier {
     }
 
     fn read_ahead(self: &Arc<Self>, partition: &Arc<Partition>, found: &Found, window: usize) {
-        let next = found.number + 1;
+        let window_max = (self.downloads.sequences.lock()).extend(partition.id(), &found.extent.offsets);
+        let (next, window) = (
+            found.number + 1,
+            window.clamp(WINDOW_MIN, WINDOW_MAX).min(window_max),
+        );
         if !self.read_extents_ahead(partition, &found.layout, next..next + window, window) {
             return;
         }

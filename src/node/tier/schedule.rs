@@ -7,6 +7,7 @@
 use std::collections::{HashMap, VecDeque};
 use std::hash::Hash;
 use std::num::NonZero;
+use std::ops::Range;
 use std::time::Duration;
 
 use lru::LruCache;
@@ -29,6 +30,8 @@ const ABANDONED: Duration = Duration::from_secs(10);
 pub const RETRY_BACKOFF: Duration = Duration::from_secs(1);
 /// Maximum number of queued downloads, and of extents in memory.
 const SLOTS_MAX: NonZero<usize> = NonZero::new(4096).unwrap();
+/// Limit for the read-ahead, relative to the extents that the reader has read. It is wasted when the reader stops.
+const READ_AHEAD_PERCENT: usize = 30;
 const IN_FLIGHT_BYTES_FIRST: u64 = 8 << 20;
 const IN_FLIGHT_BYTES_MIN: u64 = 2 << 20;
 
@@ -372,6 +375,24 @@ impl<K: Copy + Eq + Hash, J, V: Clone> Schedule<K, J, V> {
         if slot.is_expected() {
             self.missed.put(key, ());
         }
+    }
+}
+
+/// The number of consecutive extents that have been read, by partition and by the offset at which they end.
+pub struct Sequences<P>(LruCache<(P, i64), usize>);
+
+impl<P: Eq + Hash> Default for Sequences<P> {
+    fn default() -> Self {
+        Self(LruCache::new(SLOTS_MAX))
+    }
+}
+
+impl<P: Copy + Eq + Hash> Sequences<P> {
+    /// Records the read of an extent with these offsets. Returns the largest read-ahead, in extents.
+    pub fn extend(&mut self, partition: P, offsets: &Range<i64>) -> usize {
+        let extents = self.0.pop(&(partition, offsets.start)).unwrap_or(0) + 1;
+        self.0.put((partition, offsets.end), extents);
+        extents * READ_AHEAD_PERCENT / 100
     }
 }
 

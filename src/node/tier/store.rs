@@ -29,6 +29,7 @@ use crate::format::manifest::{IndexKind, IndexRanges};
 use crate::format::records::ObjectName;
 use crate::limits::{InFlight, Link, stall_timeout, watch};
 use crate::segments::RemoteSegment;
+use crate::transfers::Transfers;
 use crate::upload::{PART_BYTES, PARTS_IN_FLIGHT, Upload};
 
 pub const LOG: &str = "log";
@@ -54,6 +55,7 @@ pub struct RemoteStore {
     attributes: Attributes,
     file_requests: Arc<Semaphore>,
     uploads: Arc<Link>,
+    transfers: Arc<Transfers>,
     /// Keys of probes that may still exist. The next deletions use them again, so that they do not accumulate.
     failed_probes: Mutex<Vec<String>>,
     pub(crate) settings: TieredSettings,
@@ -104,7 +106,12 @@ impl RemoteStore {
             .get("storage.s3.storage.class")
             .filter(|_| matches!(settings.backend, Backend::S3 { .. }));
         let attributes = class.map(|class| (Attribute::StorageClass, class.to_owned()));
+        let transfers = match settings.backend {
+            Backend::FileSystem { .. } => Transfers::default(),
+            _ => Transfers::start().map_err(|error| invalid("storage.backend.class", error.to_string()))?,
+        };
         Ok(Some(Self {
+            transfers: Arc::new(transfers),
             objects,
             attributes: attributes.into_iter().collect(),
             file_requests: Arc::new(Semaphore::new(FILE_REQUESTS_MAX)),
@@ -214,7 +221,7 @@ impl RemoteStore {
                 .on_file_system(bytes, request)
                 .await
                 .map_err(|error| store_error(key, &error))?,
-            _ => request.await,
+            _ => self.transfers.run(request).await,
         };
         response.map_err(failed(key))
     }
@@ -412,6 +419,7 @@ impl RemoteStore {
             key,
             upload,
             self.uploads.clone(),
+            self.transfers.clone(),
             self.is_file_system(),
         ))
     }

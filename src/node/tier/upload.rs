@@ -10,6 +10,7 @@ use tokio::time::timeout;
 
 use crate::error::{Result, failed};
 use crate::limits::{Link, stall_timeout};
+use crate::transfers::Transfers;
 
 /// Size of the parts of an upload. Smaller objects take one request.
 pub const PART_BYTES: usize = 8 << 20;
@@ -24,10 +25,17 @@ pub struct Upload {
 
 impl Upload {
     /// `needs_timeouts` is true for a store whose client has none.
-    pub fn new(key: &str, upload: Box<dyn MultipartUpload>, link: Arc<Link>, needs_timeouts: bool) -> Self {
+    pub fn new(
+        key: &str,
+        upload: Box<dyn MultipartUpload>,
+        link: Arc<Link>,
+        transfers: Arc<Transfers>,
+        needs_timeouts: bool,
+    ) -> Self {
         let limited = Limited {
             upload,
             link,
+            transfers,
             needs_timeouts,
             size_bytes: 0,
         };
@@ -67,6 +75,7 @@ impl Drop for Upload {
 struct Limited {
     upload: Box<dyn MultipartUpload>,
     link: Arc<Link>,
+    transfers: Arc<Transfers>,
     needs_timeouts: bool,
     size_bytes: u64,
 }
@@ -83,7 +92,8 @@ impl MultipartUpload for Limited {
         let (link, bytes) = (self.link.clone(), part.content_length() as u64);
         self.size_bytes += bytes;
         let request = in_time(self.needs_timeouts.then_some(bytes), self.upload.put_part(part));
-        async move { link.transfer(bytes, request).await }.boxed()
+        let transfers = self.transfers.clone();
+        async move { link.transfer(bytes, transfers.run(request)).await }.boxed()
     }
 
     async fn complete(&mut self) -> object_store::Result<PutResult> {

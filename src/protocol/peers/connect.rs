@@ -12,7 +12,7 @@ use ottla_config::Address;
 use ottla_tasks::spawn_blocking;
 use rustls::ClientConfig;
 use rustls::pki_types::ServerName;
-use tokio::io::{AsyncRead, AsyncWrite};
+use tokio::io::{AsyncRead, AsyncWrite, BufReader};
 use tokio::net::{TcpStream, lookup_host};
 use tokio::time::{sleep, timeout};
 use tokio_rustls::TlsConnector;
@@ -22,6 +22,8 @@ use super::security::{Security, Stores};
 
 /// Timeout for connecting, and also for the TLS handshake.
 const CONNECT_MAX: Duration = Duration::from_secs(10);
+/// Size of a read from a connection with TLS. Without a buffer, rustls needs at least one system call for each record of 16 KiB.
+const TLS_READ_BYTES: usize = 128 << 10;
 /// Time after which the next address of a host name is tried while earlier attempts continue (RFC 8305).
 const NEXT_ADDRESS_DELAY: Duration = Duration::from_millis(250);
 
@@ -124,6 +126,7 @@ pub(super) async fn tls_handshake(
     let name = name.map_err(|error| io::Error::new(ErrorKind::InvalidInput, error))?;
     let config = spawn_blocking(move || fallback.unwrap_or_else(|| stores.current())).await;
     let connector = TlsConnector::from(config.map_err(io::Error::other)?);
+    let stream = BufReader::with_capacity(TLS_READ_BYTES, stream);
     Ok(Box::new(connector.connect(name, stream).await?))
 }
 

@@ -6,6 +6,7 @@ use std::time::Duration;
 use std::vec;
 
 use bytes::Bytes;
+use ottla_base::background;
 use ottla_base::{ErrorCode, TopicPartition};
 use ottla_client::{
     ApiError, ClientError, ConsumedRecord, FetchedBatch, Isolation, Topic, TransactionOutcome,
@@ -228,6 +229,7 @@ impl Iterator for Scan<'_> {
     fn next(&mut self) -> Option<Self::Item> {
         loop {
             let Some((batch, records, reservation)) = &mut self.current else {
+                background::yield_if_due();
                 let batch = self.batches.next()?;
                 if let Err(error) = self.open(batch) {
                     return Some(Err(error));
@@ -239,6 +241,9 @@ impl Iterator for Scan<'_> {
                 None => self.current = None,
                 Some(Err(error)) => return Some(Err(self.unreadable(batch, error))),
                 Some(Ok(record)) if self.offsets.contains(&record.offset) => {
+                    if record.offset % 16 == 0 {
+                        background::yield_if_due();
+                    }
                     self.offsets.start = record.offset + 1;
                     let first = self.timestamps.map_or(record.timestamp, |(first, _)| first);
                     self.timestamps = Some((first, record.timestamp));

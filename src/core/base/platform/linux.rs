@@ -20,6 +20,14 @@ pub const SEND_MORE: MsgFlags = MsgFlags::from_bits_retain(libc::MSG_MORE);
 /// Flag of `open` for reads that bypass the page cache.
 pub const OPEN_DIRECT: i32 = libc::O_DIRECT;
 
+/// Returns the number of the core on which this thread runs. It needs no system call.
+#[inline]
+#[allow(unsafe_code)]
+pub fn current_core() -> usize {
+    // SAFETY: the function has no arguments and no preconditions.
+    usize::try_from(unsafe { libc::sched_getcpu() }).unwrap_or(0)
+}
+
 /// Creates a non-blocking TCP socket.
 pub fn tcp_socket(domain: Domain) -> io::Result<Socket> {
     Socket::new(domain, Type::STREAM.nonblocking(), Some(Protocol::TCP))

@@ -18,6 +18,10 @@ pub const OPEN_DIRECT: i32 = 0;
 /// Limits the bytes that [`send_file`] reads again if the socket is full.
 const COPY_BYTES_MAX: usize = 128 << 10;
 
+pub fn current_core() -> usize {
+    0
+}
+
 pub fn tcp_socket(domain: Domain) -> io::Result<Socket> {
     let socket = Socket::new(domain, Type::STREAM, Some(Protocol::TCP))?;
     socket.set_nonblocking(true)?;

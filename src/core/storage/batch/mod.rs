@@ -25,6 +25,7 @@ pub use legacy::LegacyHeader;
 pub use record::{Record, RecordHeader, RecordHeaders};
 pub use records::{Records, find_record, records, records_of_front, records_shared};
 pub use validate::{RecordError, ValidBatch, ValidationError, ValidationRules, only_batch, validate};
+pub(crate) use views::PlainRecords;
 pub use views::{RecordView, visit_records};
 pub use work_budget::{AtOnce, LongWork, WorkBudget};
 

@@ -2,29 +2,18 @@
 
 #![deny(clippy::indexing_slicing)]
 
-use std::io::{self, BufRead, Read};
-
 use bytes::{Buf, Bytes};
 
 use super::compression;
 use super::legacy;
 use super::scan::Scanner;
-use super::{AnyBatch, BatchError, BatchHeader, Codec, HEADER_BYTES, Record};
-
-const YIELD_INTERVAL_BYTES: usize = 1 << 20;
+use super::{AnyBatch, BatchError, BatchHeader, Codec, HEADER_BYTES, PlainRecords, Record};
 
 /// Iterates over the records of a complete batch. The checksum is not verified. `bytes_max` limits the decompressed
 /// size.
 pub fn records(batch: &[u8], bytes_max: usize) -> Result<Records, BatchError> {
     match AnyBatch::parse(batch)? {
-        AnyBatch::Current(header) => {
-            let blob = header.body_of(batch)?;
-            let blob = match header.codec()? {
-                Codec::None => Bytes::copy_from_slice(blob),
-                codec => compression::decompress(codec, blob, bytes_max)?.into(),
-            };
-            Records::of(&header, blob)
-        }
+        AnyBatch::Current(header) => PlainRecords::of(&header, batch, bytes_max)?.into_records(),
         AnyBatch::Legacy(header) => Ok(Records(Inner::Legacy(
             legacy::records(&header, batch, bytes_max)?.into_iter(),
         ))),
@@ -73,11 +62,7 @@ pub fn find_record(
     };
     let blob = header.body_of(batch)?;
     let stream = compression::decoder(header.codec()?, blob, bytes_max);
-    let mut scanner = Scanner::unlimited(Yielding {
-        stream: stream.map_err(|error| compression::stream_error(&error))?,
-        // An uncompressed batch never yields, because it may be searched on a reactor thread.
-        left_bytes: blob.len() + YIELD_INTERVAL_BYTES,
-    });
+    let mut scanner = Scanner::unlimited(stream.map_err(|error| compression::stream_error(&error))?);
     for _ in 0..header.record_count {
         let Some(record) = scanner.next_record()? else {
             break;
@@ -89,34 +74,6 @@ pub fn find_record(
         }
     }
     Ok(None)
-}
-
-/// A stream that yields the core after each [`YIELD_INTERVAL_BYTES`]. Concurrent searches can occupy all cores, and other threads would
-/// then wait for the next tick of the kernel's scheduler.
-struct Yielding<R> {
-    stream: R,
-    left_bytes: usize,
-}
-
-impl<R: BufRead> Read for Yielding<R> {
-    fn read(&mut self, buffer: &mut [u8]) -> io::Result<usize> {
-        self.fill_buf()?.read(buffer).inspect(|len| self.consume(*len))
-    }
-}
-
-impl<R: BufRead> BufRead for Yielding<R> {
-    fn fill_buf(&mut self) -> io::Result<&[u8]> {
-        if self.left_bytes == 0 {
-            std::thread::yield_now();
-            self.left_bytes = YIELD_INTERVAL_BYTES;
-        }
-        self.stream.fill_buf()
-    }
-
-    fn consume(&mut self, len: usize) {
-        self.left_bytes = self.left_bytes.saturating_sub(len);
-        self.stream.consume(len);
-    }
 }
 
 /// See [`records`]. An error ends the iteration.
@@ -143,7 +100,7 @@ impl Records {
         }
     }
 
-    fn of(header: &BatchHeader, blob: Bytes) -> Result<Self, BatchError> {
+    pub(super) fn of(header: &BatchHeader, blob: Bytes) -> Result<Self, BatchError> {
         Ok(Self(Inner::Current {
             header: *header,
             blob,

@@ -25,9 +25,6 @@ use super::{BatchError, BatchHeader, Codec, HEADER_BYTES, TimestampType};
 /// response.
 const RECORD_ERRORS_MAX: usize = 10_000;
 
-/// Maximum size for recompressing on the current thread. Compression takes at least ten times as long as decompression.
-const REBUILT_AT_ONCE_BYTES_MAX: usize = 16 << 10;
-
 const MISSING_KEY: &str = "Compacted topic cannot accept message without key";
 
 /// Topic settings for the validation.
@@ -146,7 +143,7 @@ pub fn validate(
     let is_rebuilt = source != target.codec || !found.is_sequential;
     if is_rebuilt {
         let mut rebuild = || rebuild(&mut valid, source, target, &found);
-        let rebuilt = if found.records_bytes > REBUILT_AT_ONCE_BYTES_MAX {
+        let rebuilt = if found.records_bytes > rebuilt_at_once_bytes_max(target.codec) {
             budget.run_long(rebuild).ok_or(ValidationError::Postponed)?
         } else {
             rebuild()
@@ -417,6 +414,14 @@ impl Refused {
                 ),
             }),
         }
+    }
+}
+
+/// Returns the maximum size for recompressing on the current thread, which then takes about 100 microseconds.
+fn rebuilt_at_once_bytes_max(target: Codec) -> usize {
+    match target {
+        Codec::Gzip => 2 << 10,
+        _ => 16 << 10,
     }
 }
 

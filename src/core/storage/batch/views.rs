@@ -6,7 +6,7 @@
 use std::borrow::Cow;
 
 use super::cursor::Cursor;
-use super::{AnyBatch, BatchError, BatchHeader, Codec, compression};
+use super::{AnyBatch, BatchError, BatchHeader, Codec, Records, compression};
 
 /// A record whose key and value borrow from the batch.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -24,7 +24,7 @@ pub fn visit_records(
     mut visit: impl FnMut(RecordView<'_>),
 ) -> Result<(), BatchError> {
     match AnyBatch::parse(batch)? {
-        AnyBatch::Current(header) => visit_current(&header, batch, bytes_max, visit),
+        AnyBatch::Current(header) => PlainRecords::of(&header, batch, bytes_max)?.visit(visit),
         AnyBatch::Legacy(_) => {
             for record in super::records(batch, bytes_max)? {
                 let record = record?;
@@ -39,35 +39,46 @@ pub fn visit_records(
     }
 }
 
-fn visit_current(
-    header: &BatchHeader,
-    batch: &[u8],
-    bytes_max: usize,
-    mut visit: impl FnMut(RecordView<'_>),
-) -> Result<(), BatchError> {
-    let blob = header.body_of(batch)?;
-    let blob = match header.codec()? {
-        Codec::None => Cow::Borrowed(blob),
-        codec => Cow::Owned(compression::decompress(codec, blob, bytes_max)?),
-    };
-    let mut rest = Cursor::new(&blob);
-    for _ in 0..usize::try_from(header.record_count).map_err(|_| BatchError::BadCount)? {
-        let body_bytes = usize::try_from(rest.varint()?).map_err(|_| BatchError::NegativeLength)?;
-        let mut body = Cursor::new(rest.take(body_bytes)?);
-        let _attributes = body.i8()?;
-        let _timestamp_delta = body.varlong()?;
-        let offset_delta = body.varint()?;
-        let key = body.nullable_bytes()?;
-        visit(RecordView {
-            offset: header.offset_of(offset_delta),
-            key,
-            value: body.nullable_bytes()?,
-        });
+/// The decompressed records of a batch of magic 2, for a caller that reads them twice.
+pub(crate) struct PlainRecords<'a> {
+    header: &'a BatchHeader,
+    blob: Cow<'a, [u8]>,
+}
+
+impl<'a> PlainRecords<'a> {
+    pub fn of(header: &'a BatchHeader, batch: &'a [u8], bytes_max: usize) -> Result<Self, BatchError> {
+        let blob = header.body_of(batch)?;
+        let blob = match header.codec()? {
+            Codec::None => Cow::Borrowed(blob),
+            codec => Cow::Owned(compression::decompress(codec, blob, bytes_max)?),
+        };
+        Ok(Self { header, blob })
     }
-    if rest.is_empty() {
-        Ok(())
-    } else {
-        Err(BatchError::TrailingBytes)
+
+    pub fn into_records(self) -> Result<Records, BatchError> {
+        Records::of(self.header, self.blob.into_owned().into())
+    }
+
+    pub fn visit(&self, mut visit: impl FnMut(RecordView<'_>)) -> Result<(), BatchError> {
+        let (header, mut rest) = (self.header, Cursor::new(&self.blob));
+        for _ in 0..usize::try_from(header.record_count).map_err(|_| BatchError::BadCount)? {
+            let body_bytes = usize::try_from(rest.varint()?).map_err(|_| BatchError::NegativeLength)?;
+            let mut body = Cursor::new(rest.take(body_bytes)?);
+            let _attributes = body.i8()?;
+            let _timestamp_delta = body.varlong()?;
+            let offset_delta = body.varint()?;
+            let key = body.nullable_bytes()?;
+            visit(RecordView {
+                offset: header.offset_of(offset_delta),
+                key,
+                value: body.nullable_bytes()?,
+            });
+        }
+        if rest.is_empty() {
+            Ok(())
+        } else {
+            Err(BatchError::TrailingBytes)
+        }
     }
 }
 

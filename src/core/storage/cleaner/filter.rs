@@ -17,8 +17,8 @@ use ottla_base::limits::DECOMPRESSED_BATCH_BYTES_MAX;
 
 use super::transactions::{MarkerUse, TransactionsInPass};
 use crate::batch::{
-    self, AnyBatch, BatchError, BatchHeader, LegacyHeader, Record, RecordView, control, header, rewrite,
-    visit_records,
+    self, AnyBatch, BatchError, BatchHeader, LegacyHeader, PlainRecords, Record, RecordView, Records,
+    control, header, rewrite, visit_records,
 };
 use crate::log::LastRecord;
 use crate::offset_map::OffsetMap;
@@ -56,6 +56,7 @@ pub(super) struct Filter<'a> {
 }
 
 /// The records to retain: a flag for each record of the batch, and their number.
+#[derive(Default)]
 struct Choice {
     kept: Vec<bool>,
     kept_count: usize,
@@ -92,7 +93,9 @@ impl Filter<'_> {
         let keeps_tombstones = header
             .delete_horizon_ms()
             .is_none_or(|horizon_ms| !self.is_expired(horizon_ms));
-        let choice = self.choose(bytes, keeps_tombstones)?;
+        let records = PlainRecords::of(header, bytes, DECOMPRESSED_BATCH_BYTES_MAX)?;
+        let mut choice = Choice::default();
+        records.visit(|record| self.choose(&record, keeps_tombstones, &mut choice))?;
         if choice.kept_count == 0 {
             return self.emptied(header);
         }
@@ -104,7 +107,7 @@ impl Filter<'_> {
         if choice.kept_count == choice.kept.len() && !sets_horizon {
             return Ok(BatchRetention::Keep);
         }
-        let kept = retained_records(bytes, &choice)?;
+        let kept = retained_records(records.into_records()?, &choice)?;
         let horizon_ms = sets_horizon.then(|| self.horizon_ms());
         Ok(BatchRetention::Replace(rewrite(header, &kept, horizon_ms)?))
     }
@@ -171,23 +174,22 @@ impl Filter<'_> {
     }
 
     fn filter_legacy(&self, legacy: &LegacyHeader, bytes: &[u8]) -> Result<BatchRetention, BatchError> {
-        let choice = self.choose(bytes, self.keeps_legacy_tombstones || self.retains_expired)?;
-        convert_legacy(legacy, retained_records(bytes, &choice)?, self.segment_base)
+        let (keeps_tombstones, mut choice) = (
+            self.keeps_legacy_tombstones || self.retains_expired,
+            Choice::default(),
+        );
+        visit_records(bytes, DECOMPRESSED_BATCH_BYTES_MAX, |record| {
+            self.choose(&record, keeps_tombstones, &mut choice)
+        })?;
+        let records = batch::records(bytes, DECOMPRESSED_BATCH_BYTES_MAX)?;
+        convert_legacy(legacy, retained_records(records, &choice)?, self.segment_base)
     }
 
-    fn choose(&self, bytes: &[u8], keeps_tombstones: bool) -> Result<Choice, BatchError> {
-        let mut choice = Choice {
-            kept: Vec::new(),
-            kept_count: 0,
-            keeps_tombstone: false,
-        };
-        visit_records(bytes, DECOMPRESSED_BATCH_BYTES_MAX, |record| {
-            let stays = self.stays(&record, keeps_tombstones);
-            choice.kept.push(stays);
-            choice.kept_count += usize::from(stays);
-            choice.keeps_tombstone |= stays && record.value.is_none();
-        })?;
-        Ok(choice)
+    fn choose(&self, record: &RecordView<'_>, keeps_tombstones: bool, choice: &mut Choice) {
+        let stays = self.stays(record, keeps_tombstones);
+        choice.kept.push(stays);
+        choice.kept_count += usize::from(stays);
+        choice.keeps_tombstone |= stays && record.value.is_none();
     }
 
     fn stays(&self, record: &RecordView<'_>, keeps_tombstones: bool) -> bool {
@@ -239,9 +241,9 @@ pub(super) fn convert_legacy(
     Ok(BatchRetention::Replace(rewrite(&as_current, &kept, None)?))
 }
 
-fn retained_records(bytes: &[u8], choice: &Choice) -> Result<Vec<Record>, BatchError> {
+fn retained_records(all: Records, choice: &Choice) -> Result<Vec<Record>, BatchError> {
     let mut records = Vec::with_capacity(choice.kept_count);
-    for (record, stays) in batch::records(bytes, DECOMPRESSED_BATCH_BYTES_MAX)?.zip(&choice.kept) {
+    for (record, stays) in all.zip(&choice.kept) {
         let record = record?;
         if *stays {
             records.push(record);

@@ -7,6 +7,7 @@ use std::cell::Cell;
 use std::ops::Range;
 use std::sync::Arc;
 
+use ottla_base::background;
 use ottla_base::limits::DECOMPRESSED_BATCH_BYTES_MAX;
 
 use super::filter::{BatchRetention, Filter};
@@ -296,6 +297,7 @@ fn add_keys(
 }
 
 fn apply_throttle(throttle: CleanerThrottle<'_>, bytes: u64) -> Result<(), CleanError> {
+    background::yield_if_due();
     if throttle(bytes) {
         Ok(())
     } else {

@@ -204,6 +204,11 @@ impl Log {
         self.config.load_full()
     }
 
+    /// Reads a setting without writing the reference count that all logs of the topic share.
+    pub fn setting<T>(&self, read: impl FnOnce(&LogConfig) -> T) -> T {
+        read(&self.config.load())
+    }
+
     pub fn set_config(&self, config: Arc<LogConfig>) {
         self.flush_messages
             .store(config.flush_messages, Ordering::Relaxed);

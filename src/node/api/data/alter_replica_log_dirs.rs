@@ -86,7 +86,7 @@ fn start_move(ctx: &Ctx, name: &TopicPartition, dir: Uuid) -> Result<(), ErrorCo
     match ctx.node.replicas.start_move(name, dir) {
         Ok(None) => Ok(()),
         Ok(Some(replica_move)) => {
-            tokio::spawn(run_move(ctx.node.clone(), replica_move));
+            tokio::spawn(run_move(Arc::clone(&ctx.node), replica_move));
             Ok(())
         }
         Err(MoveError::NotHosted) if !exists(ctx, name) => Err(ErrorCode::UnknownTopicOrPartition),

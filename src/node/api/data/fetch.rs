@@ -383,7 +383,7 @@ fn replicas(
     reader: &Reader,
     partitions: &[FetchPartition],
 ) -> Vec<Result<Arc<Partition>, ErrorCode>> {
-    let image = ctx.image();
+    let image = ctx.node.image.load();
     let mut permissions = Permissions {
         ctx,
         as_node: reader.is_broker(),

@@ -13,6 +13,7 @@ use std::hash::BuildHasher;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
 
+use ottla_base::per_core::CachePadded;
 use parking_lot::Mutex;
 
 use super::fetch_session::{FetchSession, NO_SESSION};
@@ -27,7 +28,7 @@ const SHARD_ID_RANGE: i32 = i32::MAX / SHARDS as i32;
 const EVICTION_MS: i64 = 120_000;
 
 pub struct FetchSessionCache {
-    shards: Vec<Mutex<Shard>>,
+    shards: Vec<CachePadded<Mutex<Shard>>>,
     next_shard: AtomicUsize,
     random: RandomState,
 }
@@ -67,7 +68,7 @@ impl FetchSessionCache {
             })
         };
         Self {
-            shards: (0..SHARDS).map(shard).collect(),
+            shards: (0..SHARDS).map(shard).map(CachePadded::new).collect(),
             next_shard: AtomicUsize::new(0),
             random: RandomState::new(),
         }
@@ -79,7 +80,7 @@ impl FetchSessionCache {
 
     pub fn stats(&self) -> SessionStats {
         let mut stats = SessionStats::default();
-        for shard in self.shards.iter().map(Mutex::lock) {
+        for shard in self.shards.iter().map(|shard| shard.lock()) {
             stats.sessions += shard.sessions.len();
             stats.partitions += shard
                 .sessions
@@ -103,7 +104,7 @@ impl FetchSessionCache {
             let session = session.lock();
             (session.id, session.len())
         };
-        let Some(mut shard) = self.shard(id).map(Mutex::lock) else {
+        let Some(mut shard) = self.shard(id).map(|shard| shard.lock()) else {
             return;
         };
         let Some(entry) = shard.sessions.get_mut(&id) else {
@@ -163,7 +164,7 @@ impl FetchSessionCache {
         }
     }
 
-    fn shard(&self, id: i32) -> Option<&Mutex<Shard>> {
+    fn shard(&self, id: i32) -> Option<&CachePadded<Mutex<Shard>>> {
         usize::try_from(id / SHARD_ID_RANGE)
             .ok()
             .and_then(|index| self.shards.get(index))

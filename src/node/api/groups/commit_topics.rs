@@ -21,7 +21,7 @@ impl CommitResults {
         by_id: bool,
         refusal: Option<ErrorCode>,
     ) -> (Self, Vec<CommitTopic>) {
-        let image = ctx.image();
+        let image = ctx.node.image.load();
         let (mut results, mut valid) = (Vec::new(), Vec::new());
         for mut topic in topics {
             let known = if by_id {

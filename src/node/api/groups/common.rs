@@ -48,13 +48,15 @@ pub fn copied(bytes: &Bytes) -> Bytes {
 /// Returns whether the consumer protocol is enabled, both by the feature level of the cluster and by the configuration
 /// of this broker.
 pub fn is_consumer_protocol_enabled(ctx: &Ctx) -> bool {
-    ctx.node.groups.options().allows_consumer_protocol && ctx.image().features.level(GROUP_VERSION) >= 1
+    ctx.node.groups.options().allows_consumer_protocol
+        && ctx.node.image.load().features.level(GROUP_VERSION) >= 1
 }
 
 /// Returns whether the Kafka Streams protocol is enabled, both by the feature level of the cluster and by the
 /// configuration of this broker.
 pub fn is_streams_protocol_enabled(ctx: &Ctx) -> bool {
-    ctx.node.groups.options().allows_streams_protocol && ctx.image().features.level(STREAMS_VERSION) >= 1
+    ctx.node.groups.options().allows_streams_protocol
+        && ctx.node.image.load().features.level(STREAMS_VERSION) >= 1
 }
 
 pub fn task_ids(tasks: &Tasks) -> Vec<TaskIds> {

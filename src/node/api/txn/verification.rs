@@ -21,7 +21,7 @@ use ottla_replica::{Partition, ReplicaError, SubmittedJob, VerifyTransaction};
 use ottla_storage::{TransactionStart, VerificationGuard};
 use tokio::time::{Instant, sleep};
 
-use crate::Node;
+use crate::{Node, NodeRef};
 
 /// How long to retry after the coordinator has become unavailable. Another broker usually takes over within this time,
 /// and producers would wait longer before they retry.
@@ -113,7 +113,7 @@ impl LocalCheck {
 
 /// Transaction verification for one request: the transaction, and the partitions to which the request writes.
 pub struct Verification {
-    pub node: Arc<Node>,
+    pub node: NodeRef,
     pub transactional_id: String,
     pub producer_id: i64,
     pub producer_epoch: i16,

@@ -116,8 +116,8 @@ impl CoordinatorLog for PartitionLog {
     }
 
     fn batch_bytes_max(&self) -> usize {
-        let config = self.partition.log().config();
-        usize::try_from(config.max_message_bytes.min(config.segment_bytes)).unwrap_or(0)
+        let log = self.partition.log();
+        usize::try_from(log.setting(|config| config.max_message_bytes.min(config.segment_bytes))).unwrap_or(0)
     }
 
     fn watch(&self, waiter: &Arc<Notify>) -> Registration {

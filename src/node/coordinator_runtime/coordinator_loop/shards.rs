@@ -5,11 +5,11 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicI32, Ordering};
 use std::time::Duration;
 
+use ottla_base::per_core::ReadMostly;
 use ottla_base::{ErrorCode, Uuid};
 use ottla_coordinator::Machine;
 use ottla_metadata::{Delta, Image};
 use ottla_replica::{Partition, ReplicaManager};
-use parking_lot::RwLock;
 use tracing::{debug, warn};
 
 use super::ShardHandle;
@@ -24,7 +24,7 @@ pub struct Shards<M: Machine> {
     partitions: AtomicI32,
     /// Whether `partitions` is the count of an existing topic.
     is_count_fixed: AtomicBool,
-    shards: RwLock<BTreeMap<i32, Led<M>>>,
+    shards: ReadMostly<BTreeMap<i32, Led<M>>>,
 }
 
 struct Led<M: Machine> {
@@ -42,7 +42,7 @@ impl<M: Machine> Shards<M> {
             node_id,
             partitions: AtomicI32::new(partitions),
             is_count_fixed: AtomicBool::new(false),
-            shards: RwLock::default(),
+            shards: ReadMostly::default(),
         }
     }
 
@@ -64,7 +64,7 @@ impl<M: Machine> Shards<M> {
         partition: i32,
         command: M::Command,
     ) -> impl Future<Output = M::Response> + Send + use<M> {
-        let response = self.get(partition).map(|shard| shard.submit(command));
+        let response = (self.shards.read().get(&partition)).map(|shard| shard.handle.submit(command));
         async move {
             match response {
                 Some(response) => response.await,

@@ -3,6 +3,7 @@
 
 use std::collections::{HashMap, VecDeque};
 use std::panic::AssertUnwindSafe;
+use std::pin::{Pin, pin};
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -14,7 +15,7 @@ use ottla_storage::batch::control::EndTxn;
 use ottla_tasks::{release_lifo_slot, run_blocking};
 use tokio::sync::{Notify, mpsc, oneshot};
 use tokio::task::yield_now;
-use tokio::time::Instant;
+use tokio::time::{Instant, Sleep, sleep_until};
 use tracing::error;
 
 use super::batches::{self, Refused, Unit};
@@ -137,8 +138,9 @@ impl<M: Machine, J: CoordinatorLog> Task<M, J> {
         let outcome = self.machine.loaded(self.now());
         self.apply_outcome(outcome);
         self.append_and_complete().await;
+        let mut timer = pin!(sleep_until(self.next_deadline()));
         while self.phase.get() == ACTIVE {
-            self.wait().await;
+            self.wait(timer.as_mut()).await;
             self.round().await;
         }
         for (token, response) in self.machine.unloaded() {
@@ -146,11 +148,15 @@ impl<M: Machine, J: CoordinatorLog> Task<M, J> {
         }
     }
 
-    async fn wait(&mut self) {
+    async fn wait(&mut self, mut timer: Pin<&mut Sleep>) {
         if !self.held.is_empty() && !self.is_blocked() {
             return;
         }
         let deadline = self.next_deadline();
+        // A new or an earlier timer takes a lock that all threads share. If this one fires early, the round finds nothing due.
+        if deadline < timer.deadline() || timer.is_elapsed() {
+            timer.as_mut().reset(deadline);
+        }
         tokio::select! {
             queued = self.commands.recv() => match queued {
                 Some(queued) => self.queue_command(queued),
@@ -159,7 +165,7 @@ impl<M: Machine, J: CoordinatorLog> Task<M, J> {
             },
             () = self.moved.notified(), if !self.uncommitted.is_empty() => {}
             () = self.phase.closed.notified() => {}
-            () = tokio::time::sleep_until(deadline) => {}
+            () = timer => {}
         }
     }
 

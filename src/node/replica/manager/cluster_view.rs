@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, HashMap};
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, OnceLock, Weak};
 
-use arc_swap::ArcSwap;
+use arc_swap::{ArcSwap, Guard};
 use ottla_base::{Clock, TopicIdPartition};
 use ottla_metadata::Image;
 use ottla_peers::PeerError;
@@ -39,7 +39,8 @@ pub(crate) struct Cluster {
 /// Snapshot of the cluster state, for the rules that depend on it.
 pub(crate) struct ClusterSnapshot {
     pub node_id: i32,
-    pub image: Arc<Image>,
+    /// Unlike a clone, the guard does not write the reference count that all partitions share.
+    pub image: Guard<Arc<Image>>,
     /// [`Clock::monotonic_ms`], so that changes of the system clock neither make followers appear to lag nor hide real
     /// lag.
     pub now_ms: i64,
@@ -70,10 +71,15 @@ impl Cluster {
         self.image_changed.notify_waiters();
     }
 
+    /// Returns the image for a caller that keeps it.
+    pub fn image(&self) -> Arc<Image> {
+        self.image.load_full()
+    }
+
     pub fn now(&self) -> ClusterSnapshot {
         ClusterSnapshot {
             node_id: self.node_id,
-            image: self.image.load_full(),
+            image: self.image.load(),
             now_ms: self.clock.monotonic_ms(),
             lag_max_ms: self.lag_max_ms,
         }

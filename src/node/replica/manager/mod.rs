@@ -14,13 +14,14 @@ use std::sync::{Arc, OnceLock};
 
 use arc_swap::ArcSwap;
 use ottla_base::parallel;
+use ottla_base::per_core::ReadMostly;
 use ottla_base::{Clock, TopicIdPartition, TopicPartition, Uuid};
 use ottla_config::effective::EffectiveConfig;
 use ottla_config::{Settings, keys};
 use ottla_metadata::image::{self, ConfigKind, Topic};
 use ottla_metadata::{Delta, Image};
 use ottla_storage::{Log, LogConfig, LogDirs, StorageError};
-use parking_lot::{Mutex, RwLock};
+use parking_lot::Mutex;
 
 use self::cluster_view::{Cluster, IsrCounts};
 use self::report::Capacity;
@@ -43,7 +44,7 @@ pub struct ReplicaManager {
     /// Effective configuration: the file, overridden by dynamic values from the metadata.
     config: ArcSwap<EffectiveConfig>,
     pub(super) clock: Arc<dyn Clock>,
-    hosted: RwLock<Hosted>,
+    hosted: ReadMostly<Hosted>,
     pub(super) changes: Mutex<()>,
     /// Traffic of partitions that were removed from this node. It is included in the totals, which must never decrease.
     deleted: Mutex<TrafficCounts>,
@@ -150,7 +151,7 @@ impl ReplicaManager {
             dirs,
             config: ArcSwap::from_pointee(file),
             clock,
-            hosted: RwLock::new(Hosted::default()),
+            hosted: ReadMostly::default(),
             changes: Mutex::new(()),
             deleted: Mutex::default(),
             retries: Mutex::default(),
@@ -183,7 +184,7 @@ impl ReplicaManager {
     /// Returns the image from which the replicas take their roles. Request handlers receive it only after all replicas have
     /// applied it.
     pub fn image(&self) -> Arc<Image> {
-        self.cluster.now().image
+        self.cluster.image()
     }
 
     pub fn log_dirs(&self) -> &Arc<LogDirs> {

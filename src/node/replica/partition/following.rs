@@ -204,6 +204,7 @@ impl Partition {
     pub(crate) fn append_may_sync(&self, position: &FetchPosition, data: &LeaderData) -> bool {
         let log = self.log.load();
         log.has_outdated_checkpoints()
+            || data.log_start_offset > log.log_start_offset()
             || position.offset < log.log_end_offset()
             || ends_in_dropped_range(position, data)
     }

@@ -440,7 +440,11 @@ impl Partition {
             log_end: log.log_end_offset(),
             settled: log.replicated_end(),
         };
-        let allowed = isr.high_watermark(own, log.config().min_insync_replicas, &self.cluster.now());
+        let allowed = isr.high_watermark(
+            own,
+            log.setting(|config| config.min_insync_replicas),
+            &self.cluster.now(),
+        );
         allowed.is_some_and(|to| self.lift_high_watermark(&log, to))
     }
 
@@ -477,7 +481,7 @@ impl Partition {
             Ok(())
         } else {
             let isr = leadership.isr.lock();
-            isr.check_min_isr_after_append(log.config().min_insync_replicas)
+            isr.check_min_isr_after_append(log.setting(|config| config.min_insync_replicas))
         };
         match enough {
             Ok(()) => Ok(true),

@@ -61,7 +61,9 @@ impl Leadership {
         if self.is_only_replica {
             Ok(())
         } else {
-            self.isr.lock().check_min_isr(log.config().min_insync_replicas)
+            self.isr
+                .lock()
+                .check_min_isr(log.setting(|config| config.min_insync_replicas))
         }
     }
 }

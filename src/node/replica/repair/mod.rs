@@ -248,7 +248,7 @@ impl Partition {
 
     /// Returns the replicas, the ISR and the leader according to the current metadata.
     pub fn state(&self) -> Option<Arc<image::Partition>> {
-        let image = self.cluster.now().image;
+        let image = self.cluster.image();
         image
             .topics
             .by_id(self.id().topic_id)?
@@ -420,7 +420,7 @@ impl Repairs {
         let mut clients: HashMap<i32, Option<Arc<dyn Leader>>> = HashMap::new();
         while let Some((broker_id, offset, respond)) = requests.recv().await {
             let client = clients.entry(broker_id).or_insert_with(|| {
-                let image = partition.cluster.now().image;
+                let image = partition.cluster.image();
                 let broker = image.brokers.get(&broker_id).filter(|broker| !broker.fenced)?;
                 Some((self.connect)(broker.endpoint(&self.listener)?))
             });

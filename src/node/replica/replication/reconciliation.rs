@@ -120,7 +120,7 @@ impl Fetcher {
     /// Returns false if the controller may elect this replica. Fails for a member of the ISR: either its metadata is outdated, or
     /// the leader is about to remove it.
     fn may_remove_records(&self, partition: &Partition) -> Result<bool, ReplicaError> {
-        let (image, name, id) = (self.cluster.now().image, partition.name(), &self.cluster.node_id);
+        let (image, name, id) = (self.cluster.image(), partition.name(), &self.cluster.node_id);
         match image.partition(&name.topic, name.partition) {
             Some(state) if !state.isr.contains(id) => {
                 Ok(!state.elr.contains(id) && !state.last_known_elr.contains(id))

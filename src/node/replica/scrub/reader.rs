@@ -9,6 +9,7 @@ use std::io::{self, ErrorKind};
 use std::os::unix::fs::{FileExt, OpenOptionsExt};
 use std::path::{Path, PathBuf};
 
+use ottla_base::background;
 use ottla_base::platform::{OPEN_DIRECT, advise_no_reuse};
 use ottla_base::retry::is_transient;
 
@@ -74,6 +75,7 @@ impl<'a> DirectReader<'a> {
         if !(self.throttle)(wanted as u64) {
             return Err(ErrorKind::Interrupted.into());
         }
+        background::yield_if_due();
         let aligned = wanted.next_multiple_of(ALIGNMENT_BYTES);
         self.chunk.resize(aligned + ALIGNMENT_BYTES, 0);
         let address = self.chunk.as_ptr().addr();

@@ -6,6 +6,7 @@ use std::sync::atomic::Ordering;
 use std::time::{Duration, Instant};
 
 use ottla_base::TopicPartition;
+use ottla_base::background;
 use ottla_storage::Log;
 use ottla_storage::dirs::LogDir;
 use ottla_tasks::{critical_blocking, spawn_blocking};
@@ -43,7 +44,7 @@ pub(super) async fn run(scrubber: Arc<Scrubber>, dir: Arc<LogDir>, initial_delay
             return;
         }
         let round = spawn_blocking(critical_blocking("scrubber", move || {
-            let idle = worker.run_due_work(command);
+            let idle = background::run(|| worker.run_due_work(command));
             (worker, idle)
         }));
         let Ok((returned, idle)) = round.await else { return };

@@ -239,3 +239,13 @@ fn a_failed_download_is_repeated_after_a_backoff() {
     assert_eq!(schedule.admit(now), [key]);
     assert!(schedule.finish(key, Ok(((), STEP)), now));
 }
+
+#[test]
+fn the_read_ahead_grows_with_the_consecutive_reads() {
+    let mut sequences = Sequences::default();
+    let windows = [0, 1, 2, 3, 4, 5, 6].map(|start| sequences.extend("a", &(start..start + 1)));
+    assert_eq!(windows, [0, 0, 0, 1, 1, 1, 2]);
+    assert_eq!(sequences.extend("a", &(5..6)), 0, "another reader");
+    assert_eq!(sequences.extend("b", &(7..8)), 0, "another partition");
+    assert_eq!(sequences.extend("a", &(7..8)), 2);
+}

@@ -11,6 +11,7 @@ fn in_memory() -> RemoteStore {
         file_requests: Arc::new(Semaphore::new(1)),
         uploads: Arc::new(Link::new(InFlight::new(1, 1))),
         failed_probes: Mutex::default(),
+        transfers: Arc::default(),
         keys: KeyRing::default(),
         settings: TieredSettings {
             backend: Backend::S3 {

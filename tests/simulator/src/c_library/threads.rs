@@ -47,6 +47,10 @@ replace! {
         }
     }
 
+    fn sched_getcpu() -> i32 {
+        Ok(())
+    }
+
     fn sched_yield() -> i32 {
         sleep(Duration::ZERO);
         Ok(())
@@ -126,7 +130,7 @@ pub fn stay_on_core(index: Option<usize>) {
         let permitted = (0..libc::CPU_SETSIZE as usize).filter(|core| libc::CPU_ISSET(*core, &set));
         let core = index.and_then(|index| permitted.cycle().nth(index));
         libc::CPU_ZERO(&mut set);
-        libc::CPU_SET(core.unwrap_or(libc::sched_getcpu().max(0) as usize), &mut set);
+        libc::CPU_SET(core.unwrap_or(sched_getcpu().max(0) as usize), &mut set);
         libc::sched_setaffinity(0, size_of_val(&set), &raw const set);
         // The threads of crashed processes wait forever, and would fill the 16 default buckets of Linux 6.17 and later.
         libc::prctl(PR_FUTEX_HASH, PR_FUTEX_HASH_SET_SLOTS, 4096_u64, 0_u64, 0_u64);

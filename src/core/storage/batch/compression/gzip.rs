@@ -5,6 +5,9 @@ use std::io::{self, BufRead, BufReader};
 use flate2::bufread::MultiGzDecoder;
 use flate2::write::GzEncoder;
 
+/// Compressing this many bytes takes about 20 microseconds.
+const PIECE_BYTES: usize = 512;
+
 pub(super) fn decoder(blob: &[u8]) -> impl BufRead + '_ {
     BufReader::with_capacity(super::BUFFER_BYTES, MultiGzDecoder::new(blob))
 }
@@ -14,5 +17,5 @@ pub(super) fn encode(level: Option<i32>, from: &mut dyn BufRead) -> io::Result<V
         Some(level @ 1..=9) => flate2::Compression::new(level),
         _ => flate2::Compression::default(),
     };
-    super::copy_into(from, GzEncoder::new(Vec::new(), level))?.finish()
+    super::copy_into(from, GzEncoder::new(Vec::new(), level), PIECE_BYTES)?.finish()
 }

@@ -2,6 +2,11 @@
 
 use std::io::{self, BufRead, Read};
 
+use ottla_base::background;
+
+/// Background work may yield its core whenever this many bytes have been read.
+const YIELD_INTERVAL_BYTES: usize = 8 << 10;
+
 /// Reads up to `left` bytes of `inner`. If `inner` contains more, reading returns an error instead of the end of the
 /// stream.
 pub(super) struct Limited<R> {
@@ -42,6 +47,9 @@ impl<R: BufRead> BufRead for Limited<R> {
     }
 
     fn consume(&mut self, read: usize) {
+        if read > self.left % YIELD_INTERVAL_BYTES {
+            background::yield_if_due();
+        }
         self.left = self.left.saturating_sub(read);
         self.inner.consume(read);
     }

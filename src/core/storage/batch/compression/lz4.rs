@@ -14,7 +14,7 @@ pub(super) fn encode(from: &mut dyn BufRead) -> io::Result<Vec<u8>> {
         .block_size(BlockSize::Max64KB)
         .block_mode(BlockMode::Independent);
     let encoder = FrameEncoder::with_frame_info(frame, Vec::new());
-    super::copy_into(from, encoder)?
+    super::copy_into(from, encoder, super::BUFFER_BYTES)?
         .finish()
         .map_err(io::Error::other)
 }

@@ -14,6 +14,8 @@ mod zstd;
 
 use std::io::{self, BufRead, Write};
 
+use ottla_base::background;
+
 use super::{BatchError, Codec};
 use limit::Limited;
 
@@ -67,17 +69,15 @@ pub(crate) fn decoder(codec: Codec, blob: &[u8], bytes_max: usize) -> io::Result
 
 /// Decompresses all of `blob`.
 pub fn decompress(codec: Codec, blob: &[u8], bytes_max: usize) -> Result<Vec<u8>, BatchError> {
-    let mut out = Vec::new();
     decoder(codec, blob, bytes_max)
-        .and_then(|mut stream| io::Read::read_to_end(&mut stream, &mut out))
-        .map_err(|error| stream_error(&error))?;
-    Ok(out)
+        .and_then(|mut stream| copy_into(&mut stream, Vec::new(), usize::MAX))
+        .map_err(|error| stream_error(&error))
 }
 
 /// Compresses everything in `from`.
 pub fn compress(to: Compression, from: &mut dyn BufRead) -> Result<Vec<u8>, BatchError> {
     let compressed = match to.codec {
-        Codec::None => copy_into(from, Vec::new()),
+        Codec::None => copy_into(from, Vec::new(), usize::MAX),
         Codec::Gzip => gzip::encode(to.level, from),
         Codec::Snappy => snappy::encode(from),
         Codec::Lz4 => lz4::encode(from),
@@ -86,8 +86,14 @@ pub fn compress(to: Compression, from: &mut dyn BufRead) -> Result<Vec<u8>, Batc
     compressed.map_err(|error| stream_error(&error))
 }
 
-fn copy_into<W: Write>(from: &mut dyn BufRead, mut to: W) -> io::Result<W> {
-    io::copy(from, &mut to)?;
+/// Background work may yield its core after each `piece_bytes`.
+fn copy_into<W: Write>(from: &mut dyn BufRead, mut to: W, piece_bytes: usize) -> io::Result<W> {
+    while let Some(piece) = from.fill_buf()?.chunks(piece_bytes).next() {
+        let len = piece.len();
+        to.write_all(piece)?;
+        from.consume(len);
+        background::yield_if_due();
+    }
     Ok(to)
 }
 

@@ -1,21 +1,81 @@
 //! Zstandard: one or more frames of any level.
+//!
+//! Each thread reuses its contexts. Creating one executes CPUID, which a hypervisor has to emulate.
 
-use std::io::{self, BufRead, BufReader};
+use std::cell::Cell;
+use std::io::{self, BufRead, BufReader, Read, Write};
 
+use ::zstd::stream::write::Encoder;
 use ::zstd::zstd_safe::{
-    MAGIC_SKIPPABLE_MASK, MAGIC_SKIPPABLE_START, MAGICNUMBER, find_frame_compressed_size,
+    CCtx, CParameter, DCtx, DParameter, InBuffer, MAGIC_SKIPPABLE_MASK, MAGIC_SKIPPABLE_START, MAGICNUMBER,
+    OutBuffer, find_frame_compressed_size, get_error_name,
 };
 
 /// Maximum window size as a power of two: 128 MiB, the default limit of zstd and Kafka. The operating system allocates
 /// the window's memory only as it is filled, so the limit of the decompressed size also limits memory use.
 const WINDOW_LOG_MAX: u32 = 27;
 const LEVEL_DEFAULT: i32 = 3;
+/// The largest block of the format.
+const SHORT_BYTES_MAX: usize = 128 << 10;
+
+/// Maximum size of a context that is kept. It has room for the default window of 2 MiB.
+const KEPT_BYTES_MAX: usize = 3 << 20;
+
+thread_local! {
+    static DECODER: Cell<Option<DCtx<'static>>> = const { Cell::new(None) };
+    static ENCODER: Cell<Option<CCtx<'static>>> = const { Cell::new(None) };
+}
 
 pub(super) fn decoder(blob: &[u8]) -> io::Result<impl BufRead + '_> {
     reject_legacy_frames(blob)?;
-    let mut decoder = ::zstd::stream::read::Decoder::with_buffer(blob)?;
-    decoder.window_log_max(WINDOW_LOG_MAX)?;
+    let mut context = DECODER
+        .take()
+        .or_else(DCtx::try_create)
+        .ok_or(io::ErrorKind::OutOfMemory)?;
+    context
+        .set_parameter(DParameter::WindowLogMax(WINDOW_LOG_MAX))
+        .map_err(failed)?;
+    let decoder = Decoder {
+        context: Some(context),
+        input: InBuffer::around(blob),
+        output_bytes: 0,
+    };
     Ok(BufReader::with_capacity(super::BUFFER_BYTES, decoder))
+}
+
+struct Decoder<'a> {
+    /// `None` after the last frame. Only then is it reused, so no state of an invalid batch remains.
+    context: Option<DCtx<'static>>,
+    input: InBuffer<'a>,
+    output_bytes: usize,
+}
+
+impl Read for Decoder<'_> {
+    fn read(&mut self, buffer: &mut [u8]) -> io::Result<usize> {
+        let mut output = OutBuffer::around(buffer);
+        while let Some(context) = self.context.as_mut().filter(|_| output.pos() == 0) {
+            let is_frame_complete = context
+                .decompress_stream(&mut output, &mut self.input)
+                .map_err(failed)?
+                == 0;
+            self.output_bytes += output.pos();
+            if self.input.pos() < self.input.src.len() {
+                continue;
+            }
+            if is_frame_complete {
+                // Only the used part of the window occupies memory.
+                let is_small = self.output_bytes <= SHORT_BYTES_MAX && context.sizeof() <= KEPT_BYTES_MAX;
+                DECODER.set(self.context.take().filter(|_| is_small));
+            } else if output.pos() == 0 {
+                return Err(io::ErrorKind::UnexpectedEof.into());
+            }
+        }
+        Ok(output.pos())
+    }
+}
+
+fn failed(code: usize) -> io::Error {
+    io::Error::other(get_error_name(code))
 }
 
 /// Fails at a frame that is not in the format of RFC 8878. Many clients cannot read the earlier formats, but libzstd accepts them if
@@ -35,13 +95,49 @@ pub fn reject_legacy_frames(mut blob: &[u8]) -> io::Result<()> {
 }
 
 pub(super) fn encode(level: Option<i32>, from: &mut dyn BufRead) -> io::Result<Vec<u8>> {
-    let encoder = ::zstd::stream::write::Encoder::new(Vec::new(), level.unwrap_or(LEVEL_DEFAULT))?;
-    super::copy_into(from, encoder)?.finish()
+    let mut context = ENCODER
+        .take()
+        .or_else(CCtx::try_create)
+        .ok_or(io::ErrorKind::OutOfMemory)?;
+    let mut encoder = Encoder::with_context(Vec::new(), &mut context);
+    encoder.set_parameter(CParameter::CompressionLevel(level.unwrap_or(LEVEL_DEFAULT)))?;
+    // For a stream of unknown size, the encoder clears tables for megabytes, which takes longer than compressing a typical batch.
+    let mut start = Vec::with_capacity(SHORT_BYTES_MAX);
+    if Read::take(&mut *from, SHORT_BYTES_MAX as u64).read_to_end(&mut start)? < SHORT_BYTES_MAX {
+        encoder.set_pledged_src_size(Some(start.len() as u64))?;
+    }
+    encoder.write_all(&start)?;
+    let compressed = super::copy_into(from, encoder, super::BUFFER_BYTES)?.finish()?;
+    ENCODER.set(Some(context).filter(|context| context.sizeof() <= KEPT_BYTES_MAX));
+    Ok(compressed)
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn a_context_keeps_nothing_from_earlier_batches() {
+        let decode = |blob: &[u8]| {
+            let mut plain = Vec::new();
+            decoder(blob)?.read_to_end(&mut plain).map(|_| plain)
+        };
+        for (level, len) in [
+            (1, 100),
+            (3, SHORT_BYTES_MAX),
+            (9, 0),
+            (-5, 2 * SHORT_BYTES_MAX),
+            (3, super::super::BUFFER_BYTES),
+        ] {
+            let plain: Vec<u8> = (0..len).map(|at| (at % 251) as u8).collect();
+            let frame = encode(Some(level), &mut plain.as_slice()).unwrap();
+            assert_eq!(::zstd::decode_all(frame.as_slice()).unwrap(), plain);
+            assert_eq!(decode(&frame).unwrap(), plain);
+            assert!(decode(&frame[..frame.len() - 1]).is_err());
+            assert_eq!(decode(&frame.repeat(2)).unwrap(), plain.repeat(2));
+            assert!(decode(&[&frame[..], &frame[..2]].concat()).is_err());
+        }
+    }
 
     #[test]
     fn legacy_frames_are_rejected_at_any_position() {

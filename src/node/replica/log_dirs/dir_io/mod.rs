@@ -29,6 +29,8 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::{Duration, Instant};
 
 use ottla_base::Uuid;
+use ottla_base::background;
+use ottla_base::per_core::CachePadded;
 use ottla_tasks::{release_lifo_slot, spawn_blocking};
 use parking_lot::Mutex;
 use tokio::runtime::Handle;
@@ -53,16 +55,16 @@ const QUEUE_STUCK_TIMEOUT: Duration = Duration::from_millis(10);
 pub(crate) struct DirIo {
     queues: Vec<DirQueue>,
     watch: Arc<Watch>,
-    /// Maximum number of runtime threads that may write to one directory concurrently.
-    inline_writers_max: usize,
+    /// Maximum number of runtime threads that may write to one directory concurrently. `None` if the slots are the only limit.
+    inline_writers_max: Option<usize>,
     /// [`QUEUE_STUCK_TIMEOUT`], except in tests.
     queue_stuck_timeout: Duration,
 }
 
 struct DirQueue {
     dir: Uuid,
-    /// Number of runtime threads that are writing to the directory.
-    inline_writers: AtomicUsize,
+    /// Number of runtime threads that are writing to the directory, if it has a limit.
+    inline_writers: CachePadded<AtomicUsize>,
     /// The writes of runtime threads that the last call of [`DirIo::is_hanging`] has seen, and when a call first saw each.
     seen_writes: Mutex<HashMap<(usize, u64), Instant>>,
     queue: Arc<Queue>,
@@ -100,14 +102,11 @@ impl DirIo {
         let threads = runtime
             .as_ref()
             .map_or(1, |runtime| runtime.metrics().num_workers());
-        let inline_writers_max = match dirs.len() {
-            0 | 1 => threads - 1,
-            // Leave half of the threads for the other directories.
-            _ => threads.div_ceil(2).min(threads - 1),
-        };
+        // Leave half of the threads for the other directories.
+        let inline_writers_max = (dirs.len() > 1).then(|| threads.div_ceil(2));
         let queues = dirs.iter().enumerate().map(|(number, dir)| DirQueue {
             dir: *dir,
-            inline_writers: AtomicUsize::new(0),
+            inline_writers: CachePadded::default(),
             seen_writes: Mutex::default(),
             queue: Queue::new(format!("log-dir-{number}")),
             lookups: Arc::new(Semaphore::new(LOOKUPS_MAX)),
@@ -163,7 +162,7 @@ impl DirIo {
         let permit = lookups.acquire_owned().await.ok()?;
         let found = spawn_blocking(move || {
             let _permit = permit;
-            lookup()
+            background::run(lookup)
         });
         found.await.ok()
     }
@@ -197,19 +196,18 @@ impl DirIo {
         {
             return None;
         }
-        if dir_queue.inline_writers.fetch_add(1, Ordering::AcqRel) >= self.inline_writers_max {
-            dir_queue.inline_writers.fetch_sub(1, Ordering::AcqRel);
-            return None;
-        }
-        let Some(slot) = self.watch.enter(number) else {
-            dir_queue.inline_writers.fetch_sub(1, Ordering::AcqRel);
-            return None;
+        let mut guard = InlineWriteGuard {
+            slot: self.watch.enter(number)?,
+            writers: None,
         };
+        if let Some(writers_max) = self.inline_writers_max {
+            let writers = guard.writers.insert(&dir_queue.inline_writers);
+            if writers.fetch_add(1, Ordering::AcqRel) >= writers_max {
+                return None;
+            }
+        }
         self.release_woken(number);
-        Some(InlineWriteGuard {
-            queue: dir_queue,
-            slot,
-        })
+        Some(guard)
     }
 
     /// Lets another thread run the task that this thread has woken. If it was woken by work in another directory, it must
@@ -231,13 +229,15 @@ impl DirIo {
 
 /// Guard of a runtime thread that writes to a directory.
 struct InlineWriteGuard<'a> {
-    queue: &'a DirQueue,
+    writers: Option<&'a AtomicUsize>,
     slot: watch::Slot<'a>,
 }
 
 impl Drop for InlineWriteGuard<'_> {
     fn drop(&mut self) {
         self.slot.leave();
-        self.queue.inline_writers.fetch_sub(1, Ordering::AcqRel);
+        if let Some(writers) = self.writers {
+            writers.fetch_sub(1, Ordering::AcqRel);
+        }
     }
 }

@@ -15,6 +15,8 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
+use ottla_base::per_core::CachePadded;
+use ottla_base::platform::current_core;
 use ottla_tasks::{critical_thread, wake_idle_thread};
 use tokio::runtime::Handle;
 
@@ -35,7 +37,7 @@ const DIR_MASK: u64 = (1 << DIR_BITS) - 1;
 pub(super) struct Watch {
     /// Usage count of the slot (high bits) and directory of the thread that occupies it (low bits), 0 if the slot is
     /// free.
-    slots: Vec<AtomicU64>,
+    slots: Vec<CachePadded<AtomicU64>>,
     /// For each directory, whether a thread hangs while writing to it.
     stuck: Vec<AtomicBool>,
     is_watching: AtomicBool,
@@ -55,7 +57,7 @@ impl Slot<'_> {
 impl Watch {
     pub fn new(dirs: usize, slots: usize, runtime: Option<Handle>) -> Arc<Self> {
         Arc::new(Self {
-            slots: (0..slots).map(|_| AtomicU64::new(0)).collect(),
+            slots: (0..slots).map(|_| CachePadded::new(AtomicU64::new(0))).collect(),
             stuck: (0..dirs).map(|_| AtomicBool::new(false)).collect(),
             is_watching: AtomicBool::new(false),
             thread: Mutex::new(None),
@@ -83,7 +85,9 @@ impl Watch {
         let dir_number = u64::try_from(dir + 1)
             .ok()
             .filter(|dir_number| *dir_number <= DIR_MASK)?;
-        let slot = self.slots.iter().find(|slot| {
+        // Each core prefers its own slot.
+        let (lower, higher) = self.slots.split_at(current_core().checked_rem(self.slots.len())?);
+        let slot = higher.iter().chain(lower).find(|slot| {
             let before = slot.load(Ordering::Relaxed);
             let taken = ((before >> DIR_BITS).wrapping_add(1) << DIR_BITS) | dir_number;
             before & DIR_MASK == 0

@@ -11,6 +11,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::{Duration, Instant};
 
+use ottla_base::background;
 use ottla_base::{Clock, TopicPartition, Uuid};
 use ottla_config::{Settings, keys};
 use ottla_storage::cleaner::{self, CleanerMemory};
@@ -148,7 +149,7 @@ async fn run_thread(shared: Arc<Shared>, number: usize, mut stopped: watch::Rece
         }
         let round = spawn_blocking({
             let shared = Arc::clone(&shared);
-            move || shared.clean_one(number, &settings)
+            move || background::run(|| shared.clean_one(number, &settings))
         });
         let found_work = round.await.unwrap_or_else(|error| {
             tracing::error!(%error, "compaction failed; the log is not compacted until the next start");

@@ -1,0 +1,80 @@
+//! Lower priority for long computations: they yield their core to other threads after each short turn (decision 51).
+//!
+//! [`run`] marks the work, and its loops call [`yield_if_due`] where they hold no lock that a request needs. Between these points, the
+//! thread has the normal priority, so it releases a lock as quickly as any other thread.
+
+use std::cell::Cell;
+use std::time::{Duration, Instant};
+
+/// Length of a turn while the other threads need little CPU time. A request that wakes up on the same core waits at most this long.
+const TURN_MIN: Duration = Duration::from_micros(50);
+const TURN_MAX: Duration = Duration::from_micros(500);
+/// A turn lasts the previous wait divided by this number, so that the work gets up to a fifth of a saturated core.
+const WAIT_PER_TURN: u32 = 4;
+
+thread_local! {
+    /// `None` outside of background work.
+    static TURN_END: Cell<Option<Instant>> = const { Cell::new(None) };
+}
+
+/// Runs `work` as background work on this thread, which must not be one that serves connections.
+pub fn run<T>(work: impl FnOnce() -> T) -> T {
+    struct Restore(Option<Instant>);
+    impl Drop for Restore {
+        fn drop(&mut self) {
+            TURN_END.set(self.0);
+        }
+    }
+    let _restore = Restore(TURN_END.get());
+    enter();
+    work()
+}
+
+/// Marks all further work of this thread as background work.
+pub fn enter() {
+    TURN_END.set(Some(Instant::now() + TURN_MIN));
+}
+
+/// Yields the core if this thread runs background work whose turn has ended. Call it about every 20 microseconds.
+#[inline]
+pub fn yield_if_due() {
+    if let Some(turn_end) = TURN_END.get() {
+        yield_after(turn_end);
+    }
+}
+
+fn yield_after(turn_end: Instant) {
+    let before = Instant::now();
+    if before >= turn_end {
+        std::thread::yield_now();
+        let after = Instant::now();
+        TURN_END.set(Some(after + turn_after(after - before)));
+    }
+}
+
+fn turn_after(wait: Duration) -> Duration {
+    (wait / WAIT_PER_TURN).clamp(TURN_MIN, TURN_MAX)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn turns_grow_with_the_wait() {
+        let turn_us = |wait_us| turn_after(Duration::from_micros(wait_us)).as_micros();
+        assert_eq!([0, 200, 1_200, 100_000].map(turn_us), [50, 50, 300, 500]);
+    }
+
+    /// A thread of the blocking pool can later become a worker of the runtime.
+    #[test]
+    fn a_thread_has_its_priority_back_after_the_work() {
+        run(|| {
+            run(yield_if_due);
+            assert!(TURN_END.get().is_some());
+        });
+        std::panic::catch_unwind(|| run(|| panic!("on purpose"))).unwrap_err();
+        yield_if_due();
+        assert!(TURN_END.get().is_none());
+    }
+}
