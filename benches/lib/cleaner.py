@@ -3,7 +3,7 @@
 A compacted topic is filled once, with compaction disabled (`min.cleanable.dirty.ratio` is 1). Half of its records repeat an earlier key. Each
 broker starts with a copy of the directory and becomes idle. Then the ratio is lowered. Time and CPU are measured from this moment until
 `cleaner-offset-checkpoint` contains the topic. The cleaner has its default settings, except for a lower `log.cleaner.backoff.ms`, which would
-add up to 15 s.
+add up to 15 s. The floor of a compressed topic is the codec alone: two decompressions of each batch, and one compression of each changed batch.
 """
 
 import shutil
@@ -12,7 +12,7 @@ import time
 from side_by_side import BenchBroker, cpu, create_topic, drive, in_turn
 
 SETTINGS = {"log.cleaner.backoff.ms": 100}
-CODECS = ("none", "lz4")
+CODECS = ("none", "lz4", "zstd")
 TOPIC = "compacted"
 # Seconds until a broker that has just started is idle.
 REST_S = 3
@@ -30,14 +30,14 @@ def run(figures, megabytes, rounds, run_dir, tools, codecs=CODECS):
             source.stop()
         closed_bytes = sum(sorted(f.stat().st_size for f in source.partition_dir(TOPIC).glob("*.log"))) - active_bytes(source)
         for number, kind in in_turn(rounds):
-            clean(figures, source, kind, run_dir / f"cleaner-{codec}-{kind}-{number}", f"cleaning {megabytes:,} MB, {codec}, per GB", closed_bytes)
+            clean(figures, source, kind, run_dir / f"cleaner-{codec}-{kind}-{number}", f"cleaning {megabytes:,} MB, {codec}, per GB", closed_bytes, codec)
 
 
 def active_bytes(broker):
     return max(broker.partition_dir(TOPIC).glob("*.log")).stat().st_size
 
 
-def clean(figures, source, kind, work_dir, row, closed_bytes):
+def clean(figures, source, kind, work_dir, row, closed_bytes, codec):
     broker = source.copy(kind, work_dir)
     broker.start()
     try:
@@ -46,6 +46,9 @@ def clean(figures, source, kind, work_dir, row, closed_bytes):
         left = sum(f.stat().st_size for f in broker.partition_dir(TOPIC).glob("*.log")) - active_bytes(broker)
         figures.add(row, kind, cpu_us=cpu(phase) * 1e6 * 1e9 / closed_bytes, seconds=phase["seconds"], rss_mb=phase["rss_mb"],
                     mb_per_s=closed_bytes / 1e6 / phase["seconds"], left_percent=100 * left / closed_bytes)
+        if kind == "ottla" and codec != "none":
+            phase = drive("floor-clean", before=source.partition_dir(TOPIC), after=broker.partition_dir(TOPIC))["floor-clean"]
+            figures.add(row, "floor", cpu_us=cpu(phase) * 1e6 * 1e9 / closed_bytes)
     finally:
         broker.stop()
         shutil.rmtree(work_dir)

@@ -1,41 +1,54 @@
 """Part of benches/replication: TLS between the clients and the brokers, and between the brokers.
 
-The clients are the perf tools in the Ottla binary, which work with both brokers. All connections use TLS 1.3 with AES-GCM."""
+The clients are those of the other rows, behind a proxy that adds TLS. All connections use TLS 1.3 with AES-GCM.
+The floor adds one pass of that cipher for each connection that the records cross. The row with one replica has the CPU time of one node."""
 
-import os
 import subprocess
-import time
-from contextlib import closing
+from contextlib import ExitStack, closing
 
 import rows
-from combined_nodes import Cluster
+from combined_nodes import Cluster, wait_until
 from hot import touch_memory
+from side_by_side import cpu, drive, driver_command
 
-RECORD_BYTES = 1024
-PRODUCE = rows.Row("tls", "produce", "TLS: produce 1 KiB, requests of 256 KB", (rows.Figure("cpu", rows.CPU, smoke=rows.STEADY),),
-                   guarantees=rows.REPLICATED, clients="Ottla's perf tools", also=("mb_per_s",), in_smoke=False)
-CONSUME = rows.Row("tls", "consume", "TLS: consume 1 KiB", (rows.Figure("cpu", rows.CPU, rows.at_most(1 / 3, "kafka"), smoke=rows.STEADY),),
-                   guarantees=rows.REPLICATED, clients="Ottla's perf tools", also=("mb_per_s",), in_smoke=False)
-ROWS = (PRODUCE, CONSUME)
+BATCHES = {"batch_records": 250, "acks": -1}
+# A consumer reads the topic this often.
+PASSES = 4
+CPU = rows.Figure("cpu", rows.CPU, rows.at_most(1.2, "floor"), smoke=rows.STEADY)
+ROWS = SINGLE, PRODUCE, CONSUME = tuple(
+    rows.Row("tls", key, f"TLS: {name}", (CPU,), floor, guarantees, also=("mb_per_s",), in_smoke=False) for key, name, floor, guarantees in (
+        ("floor-produce", "produce 1 KiB, requests of 256 KB, one replica", "recv, decrypt, crc32c, pwritev", "acks=all, page cache"),
+        ("floor-replicated", "produce 1 KiB, requests of 256 KB", "the same in three processes, and encrypt, send", rows.REPLICATED),
+        ("floor-consume", "consume 1 KiB", "read, encrypt, send", rows.REPLICATED)))
+
+
+def measure_floor(figures, options, work_dir):
+    work_dir.mkdir()
+    for row in ROWS:
+        add(figures, row, "floor", drive(row.key, dir=work_dir, tls=True, bytes=options.megabytes * 1_000_000, **({} if row is CONSUME else BATCHES)))
 
 
 def measure(figures, kind, options, work_dir, tools):
     work_dir.mkdir()
     trust = create_certificate(work_dir)
     settings = {**trust, "ssl.keystore.type": "PEM", "ssl.keystore.location": work_dir / "keystore.pem", "inter.broker.listener.name": "SSL"}
-    client = work_dir / "client.properties"
-    client.write_text("".join(f"{key}={value}\n" for key, value in {**trust, "security.protocol": "SSL", "batch.size": 262144}.items()))
-    records = options.megabytes * 1_000_000 // RECORD_BYTES
-    with closing(Cluster(kind, work_dir, tools, settings)) as cluster:
+    size_bytes = options.megabytes * 1_000_000
+    with closing(Cluster(kind, work_dir, tools, settings)) as cluster, ExitStack() as stack:
+        command = driver_command("tls-proxy", to=cluster.nodes[0].tls_bootstrap, certificate=trust["ssl.truststore.location"])
+        proxy = stack.enter_context(subprocess.Popen(command, stdout=subprocess.PIPE, text=True))
+        stack.callback(proxy.kill)
+        bootstrap = proxy.stdout.readline().strip()
         # The first topic warms up the JVMs.
-        for topic in ("warm", "measured"):
-            cluster.create_topic(topic, 1)
-            touch_memory(work_dir, len(cluster.nodes) * records * RECORD_BYTES)
-            common = ("--bootstrap-server", cluster.nodes[0].tls_bootstrap, "--command-config", client, "--topic", topic, "--num-records", records)
-            produced = run(cluster, records, "kafka-producer-perf-test", *common, "--record-size", RECORD_BYTES, "--throughput", -1)
-            consumed = run(cluster, records, "kafka-consumer-perf-test", *common)
-    figures.add(PRODUCE.name, kind, **produced)
-    figures.add(CONSUME.name, kind, **consumed)
+        for topic, replicas, row in (("warm", 3, None), ("single", 1, SINGLE), ("measured", 3, PRODUCE)):
+            cluster.create_topic(topic, 1, replicas)
+            wait_until(lambda topic=topic: cluster.leaders(topic))
+            touch_memory(work_dir, replicas * size_bytes)
+            target = {"bootstrap": bootstrap, "topic": topic, "pid": ",".join(str(node.pid) for node in cluster.nodes[:replicas])}
+            produced = drive("produce", **target, bytes=size_bytes, **BATCHES)
+            consumed = drive("consume", **target, bytes=PASSES * size_bytes)
+            if row:
+                add(figures, row, kind, produced)
+    add(figures, CONSUME, kind, consumed)
 
 
 def create_certificate(directory):
@@ -47,11 +60,6 @@ def create_certificate(directory):
     return {"ssl.truststore.type": "PEM", "ssl.truststore.location": certificate}
 
 
-def run(cluster, records, *arguments):
-    start, cpu_before_s = time.monotonic(), cluster.cpu_s()
-    output = subprocess.run([os.environ["OTTLA_BIN"], *map(str, arguments)], check=True, stdout=subprocess.PIPE, text=True).stdout
-    # The consumer exits with 0 after a timeout.
-    if "Exiting before consuming the expected number of records" in output:
-        raise SystemExit(output)
-    gigabytes = records * RECORD_BYTES / 1e9
-    return {"cpu": (cluster.cpu_s() - cpu_before_s) / gigabytes, "mb_per_s": 1000 * gigabytes / (time.monotonic() - start)}
+def add(figures, row, kind, phases):
+    (phase,) = phases.values()
+    figures.add(row.name, kind, cpu=cpu(phase) * 1e9 / phase["bytes"], mb_per_s=phase["bytes"] / 1e6 / phase["seconds"])

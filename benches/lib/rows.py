@@ -82,7 +82,7 @@ def at_most(bound, of=""):
 def rows(sizes):
     """All rows in table order."""
     return [*produce_rows(), *codec_rows(), *consume_rows(), *latency_rows(), *durable_rows(), *start_rows(sizes), *partition_rows(sizes),
-            *log_rows(sizes), *second_opinions()]
+            *log_rows(sizes), *background_rows(), *second_opinions()]
 
 
 CPU, USER, US_PER_RECORD, US_PER_REQUEST = "CPU-s/GB", "user CPU-s/GB", "µs of CPU per record", "µs of CPU per request"
@@ -109,7 +109,7 @@ def produce_rows():
 
 
 def codec_rows():
-    figures = (Figure("cpu", CPU, at_most(1 / 2, "kafka"), smoke=STEADY),)
+    figures = (Figure("cpu", CPU, at_most(1 / 2, "kafka"), smoke=STEADY), Figure("user", USER, at_most(1.3, "floor"), name="user"))
     return [Row("hot", f"produce-{codec}", f"produce 1 KiB, {codec}, requests of 100 KB before it", figures, "decoder alone",
                 also=THROUGHPUT, in_smoke=codec == "lz4", work=produced(100, 0.3, codec))
             for codec in ("lz4", "zstd", "gzip", "snappy")]
@@ -172,6 +172,14 @@ def log_rows(sizes):
         Row("large", "seek", f"seek by timestamp in a log of {large}", (Figure("p50_ms", "ms", at_most(1 / 5, "kafka")),), "the same bytes back and forth", also=("us_per_request", "p99_ms")),
         Row("large", "open", f"open a log of {large} after a clean stop, to first ack", (Figure("seconds", "s", at_most(1 / 5, "kafka")),), also=("cpu_s",)),
     ]
+
+
+def background_rows():
+    figures = (Figure("times_quiet", "x its quiet p99", at_most(2), smoke=NOISY), Figure("p99_ms", "ms", name="p99 beside it"))
+    works = {"replay": "eight consumers that replay from the disk", "gzip": "four producers whose batches the broker compresses with gzip",
+             "compaction": "the compaction of a zstd topic"}
+    return [*(Row("background", key, f"Produce beside {name}", figures, also=("mb_per_s",), in_smoke=False) for key, name in works.items()),
+            Row("background", "progress", "compaction while producers saturate the cores", (Figure("mb_per_s", "MB/s", more_is_better=True),), in_smoke=False)]
 
 
 def second_opinions():

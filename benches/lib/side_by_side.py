@@ -102,13 +102,19 @@ def in_turn(rounds, kinds=KINDS):
         yield from ((number, kind) for kind in (kinds if number % 2 == 0 else reversed(kinds)))
 
 
-def drive(command, broker=None, **options):
-    """Runs benches/driver; returns its phases by name. Options have underscores for dashes; True is a flag."""
+def driver_command(command, broker=None, **options):
+    """Returns a command line of benches/driver. Options have underscores for dashes; True is a flag."""
     words = [str(Path(os.environ["OTTLA_BIN"]).parent / "bench-driver"), command]
     if broker is not None:
         options = {"pid": broker.pid, "bootstrap": broker.bootstrap, **options}
     for name, value in options.items():
         words += [f"--{name.replace('_', '-')}", *([] if value is True else [str(value)])]
+    return words
+
+
+def drive(command, broker=None, **options):
+    """Runs benches/driver; returns its phases by name."""
+    words = driver_command(command, broker, **options)
     done = subprocess.run(words, capture_output=True, text=True, timeout=DRIVER_TIMEOUT_S, check=False)
     if done.returncode != 0:
         raise Unfinished(f"{' '.join(words)} failed\n{done.stdout}{done.stderr}")

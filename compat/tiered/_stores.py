@@ -12,6 +12,7 @@ from http.server import BaseHTTPRequestHandler, ThreadingHTTPServer
 from pathlib import Path
 
 import build
+import minio_server
 import toolchains
 from harness import CheckFailed, eventually
 from jvm import TARGET
@@ -76,6 +77,13 @@ def s3(ctx):
 def s3_settings(port):
     return {"ottla.tiered.url": f"s3://{BUCKET}/prefix", "rsm.config.storage.s3.endpoint.url": f"http://127.0.0.1:{port}",
             "rsm.config.storage.aws.access.key.id": "id", "rsm.config.storage.aws.secret.access.key": "secret"}
+
+
+def minio_settings(ctx):
+    """Starts MinIO, and returns the settings of a broker that uses it."""
+    server = minio_server.Minio(ctx.work_dir / "minio")
+    ctx.processes.append(server)
+    return minio_server.settings(server.address)
 
 
 def azure_settings(ctx):

@@ -1,4 +1,4 @@
-"""S3 (moto) and Azure Blob Storage (Azurite), and stores that fail."""
+"""S3 (moto and MinIO) and Azure Blob Storage (Azurite), and stores that fail."""
 
 import threading
 
@@ -27,10 +27,10 @@ from harness import eventually, expect, expect_eq, expect_in
 pytestmark = pytest.mark.ottla
 
 
-@pytest.mark.parametrize("store", ["s3", "azure"])
+@pytest.mark.parametrize("store", ["s3", "minio", "azure"])
 def test_round_trip(ctx, store):
     """`ottla check` passes, and a segment of several parts is copied, read and deleted."""
-    settings = _stores.s3_settings(_stores.s3(ctx).port) if store == "s3" else _stores.azure_settings(ctx)
+    settings = _stores.s3_settings(_stores.s3(ctx).port) if store == "s3" else getattr(_stores, f"{store}_settings")(ctx)
     cluster = tiered_cluster(ctx, store=settings)
     expect_in("/prefix/ can be written, read and deleted", ottla("check", cluster[1].properties_path)[1])
     cluster.create("t", [1], remote_storage_enable="true")

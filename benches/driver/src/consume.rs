@@ -42,6 +42,9 @@ pub struct ConsumeOptions {
     /// Read with read_committed: only up to the last stable offset, with a list of aborted transactions.
     #[arg(long)]
     read_committed: bool,
+    /// Distance between the first offsets of the consumers.
+    #[arg(long, default_value_t = 0)]
+    spacing: i64,
 }
 
 /// A consumer of one partition.
@@ -56,11 +59,11 @@ pub struct Reader {
     high_watermark: i64,
 }
 
-pub fn run(options: ConsumeOptions) -> Result<()> {
+pub fn run(options: &ConsumeOptions) -> Result<()> {
     let meter = options.target.broker.meter()?;
     let all = thread::scope(|scope| {
         let consumers: Vec<_> = (0..options.consumers)
-            .map(|_| scope.spawn(|| consume(&options)))
+            .map(|number| scope.spawn(move || consume(options, number as i64 * options.spacing)))
             .collect();
         let ended = consumers.into_iter().map(|consumer| consumer.join());
         ended.collect::<Result<Vec<_>, _>>()
@@ -72,17 +75,18 @@ pub fn run(options: ConsumeOptions) -> Result<()> {
     meter.end("consume", work)
 }
 
-fn consume(options: &ConsumeOptions) -> Result<Work> {
+fn consume(options: &ConsumeOptions, first_offset: i64) -> Result<Work> {
     let target = &options.target;
     let mut reader = Reader::open(&target.broker.bootstrap, &target.topic, options.max_bytes)?;
     reader.isolation_level = i8::from(options.read_committed);
+    reader.offset = first_offset;
     let mut latencies = Histogram::default();
     let mut bytes = 0;
     while bytes < options.bytes {
         let started_at = Instant::now();
         let received = reader.fetch()?;
         latencies.record(started_at.elapsed());
-        if received == 0 {
+        if received == 0 && reader.is_at_end() {
             bail!("{} is empty", target.topic);
         }
         bytes += received as u64;

@@ -6,6 +6,8 @@
 //! times slower. Each run therefore first writes a file as large as the data that follows. The consumer benchmark reads
 //! this file; the others delete it first.
 
+mod cipher;
+pub mod download;
 pub mod replicated;
 
 use std::fs::{self, File};
@@ -24,6 +26,7 @@ use clap::Args;
 use nix::sys::sendfile::sendfile64;
 use nix::sys::socket::{MsgFlags, send, setsockopt, sockopt};
 
+use self::cipher::Cipher;
 use crate::frames::{self, FETCH};
 use crate::histogram::Histogram;
 use crate::pipeline::{Pipeline, Responses, connect};
@@ -50,6 +53,9 @@ struct Place {
     /// Size of the socket buffers; 0 uses the kernel's default.
     #[arg(long, default_value_t = SOCKET_BUFFER_BYTES)]
     socket_buffer_bytes: usize,
+    /// Decrypt the received records, and encrypt those for consumers and followers.
+    #[arg(long)]
+    tls: bool,
 }
 
 #[derive(Args)]
@@ -86,6 +92,8 @@ struct Appender<'a> {
     received: usize,
     position: u64,
     responses: Vec<u8>,
+    /// With TLS, one for each connection that the records pass.
+    ciphers: Vec<Cipher>,
 }
 
 /// A file that is deleted at the end of the run.
@@ -113,7 +121,11 @@ fn appended(place: &Place, pipeline: &Pipeline, frame: &mut [u8], log: &File) ->
     let (listener, address) = place.listen(0)?;
     let frame_bytes = frame.len();
     thread::scope(|scope| {
-        let server = scope.spawn(|| metered(&listener, |stream| append_all(stream, log, frame_bytes)));
+        let server = scope.spawn(|| {
+            metered(&listener, |stream| {
+                append_all(stream, place.appender(log, frame_bytes, 1)?)
+            })
+        });
         let stream = connect(&address)?;
         let latencies = pipeline.run(&stream, frame, &pipeline.begin(), |_| Ok(()));
         drop(stream);
@@ -146,7 +158,12 @@ pub fn consume(options: ConsumeOptions) -> Result<()> {
     let request = frames::fetch_request(TOPIC, 0, i32::try_from(options.max_bytes)?);
     let frame = frames::request(FETCH, 0, &frames::CLIENT_ID, &request)?;
     let started_at = Instant::now();
-    let serve = |stream| send_all(stream, &log.file, frame.len(), options.max_bytes);
+    let send = if options.place.tls {
+        send_encrypted
+    } else {
+        send_all
+    };
+    let serve = |stream| send(stream, &log.file, frame.len(), options.max_bytes);
     let (cpu, work) = thread::scope(|scope| {
         let pairs: Vec<_> = (0..options.consumers)
             .map(|_| {
@@ -174,6 +191,7 @@ pub fn catch_up(
     let log = largest_segment(dir)?;
     let place = Place {
         dir: dir.to_owned(),
+        tls: false,
         socket_buffer_bytes: SOCKET_BUFFER_BYTES,
     };
     let (listener, address) = place.listen(0)?;
@@ -251,8 +269,7 @@ fn accept(listener: &TcpListener) -> Result<TcpStream> {
     Ok(stream)
 }
 
-fn append_all(mut stream: TcpStream, log: &File, frame_bytes: usize) -> Result<()> {
-    let mut appender = Appender::new(log, frame_bytes);
+fn append_all(mut stream: TcpStream, mut appender: Appender<'_>) -> Result<()> {
     while appender.receive(&mut stream)?.is_some() {
         appender.respond(&mut stream)?;
     }
@@ -305,6 +322,28 @@ fn send_all(mut stream: TcpStream, log: &File, request_bytes: usize, max_bytes: 
         }
         position += max_bytes as u64;
     }
+}
+
+/// Like [`send_all`], but reads and encrypts the file in pieces that fit into the cache of the core.
+fn send_encrypted(mut stream: TcpStream, log: &File, request_bytes: usize, max_bytes: usize) -> Result<()> {
+    const PIECE_BYTES: usize = 128 << 10;
+    let (cipher, mut request, mut buffer) = (Cipher::new()?, vec![0; request_bytes], vec![0; PIECE_BYTES]);
+    for position in (0..=log.metadata()?.len() - max_bytes as u64)
+        .step_by(max_bytes)
+        .cycle()
+    {
+        if stream.read_exact(&mut request).is_err() {
+            break;
+        }
+        announce(&stream, max_bytes)?;
+        for sent in (0..max_bytes).step_by(PIECE_BYTES) {
+            let piece = &mut buffer[..PIECE_BYTES.min(max_bytes - sent)];
+            log.read_exact_at(piece, position + sent as u64)?;
+            cipher.apply(piece);
+            stream.write_all(piece)?;
+        }
+    }
+    Ok(())
 }
 
 /// Sends the length of a response with `MSG_MORE`, so that it does not become a separate packet.
@@ -364,6 +403,7 @@ impl<'a> Appender<'a> {
             received: 0,
             position: 0,
             responses: Vec::new(),
+            ciphers: Vec::new(),
         }
     }
 
@@ -381,11 +421,12 @@ impl<'a> Appender<'a> {
         let begin = self.done;
         let whole = (self.received - begin) / self.frame_bytes * self.frame_bytes;
         self.done += whole;
-        let frames = self.buffer.get(begin..self.done).unwrap_or_default();
-        for frame in frames.chunks_exact(self.frame_bytes) {
+        let frames = self.buffer.get_mut(begin..self.done).unwrap_or_default();
+        for frame in frames.chunks_exact_mut(self.frame_bytes) {
             let (head, body) = frame
-                .split_at_checked(FRAME_HEAD_BYTES)
+                .split_at_mut_checked(FRAME_HEAD_BYTES)
                 .context("a short frame")?;
+            self.ciphers.iter().for_each(|cipher| cipher.apply(body));
             black_box(crc_fast::crc32_iscsi(body));
             self.log.write_all_at(body, self.position)?;
             self.position += body.len() as u64;
@@ -406,6 +447,14 @@ impl<'a> Appender<'a> {
 }
 
 impl Place {
+    fn appender<'a>(&self, log: &'a File, frame_bytes: usize, connections: usize) -> Result<Appender<'a>> {
+        let ciphers = (0..connections).filter(|_| self.tls).map(|_| Cipher::new());
+        Ok(Appender {
+            ciphers: ciphers.collect::<Result<_>>()?,
+            ..Appender::new(log, frame_bytes)
+        })
+    }
+
     /// The socket buffer must hold a complete request. The kernel uses half of the buffer itself, and a sender whose
     /// receiver has no space left waits for a window update.
     fn listen(&self, request_bytes: usize) -> Result<(TcpListener, String)> {
@@ -457,6 +506,7 @@ mod tests {
     fn consumer_and_file_contain_every_batch() {
         let place = Place {
             dir: std::env::temp_dir(),
+            tls: false,
             socket_buffer_bytes: SOCKET_BUFFER_BYTES,
         };
         let log = Scratch::new(&place.dir, 0).unwrap();

@@ -35,6 +35,7 @@ mod schedule;
 mod seek;
 mod starts;
 mod target;
+mod tls_proxy;
 mod topics;
 mod transactions;
 
@@ -104,6 +105,12 @@ enum Command {
     FloorResponses(responses::Options),
     /// Measure the lower bound for compressed batches: decompression.
     FloorDecode(produce::Shape),
+    /// Measure the lower bound for `clean`: the codec's library alone.
+    FloorClean(decode::CleanOptions),
+    /// Measure the lower bound for remote reads: download, checksum, send.
+    FloorDownload(floor::download::Options),
+    /// Forward plaintext connections to a listener with TLS.
+    TlsProxy(tls_proxy::Options),
 }
 
 fn main() -> Result<()> {
@@ -122,7 +129,7 @@ fn main() -> Result<()> {
             Command::Clean(options) => clean::run(options).await,
             Command::Produce(options) => produce::run(options).await,
             Command::ProduceSmall(options) => produce::run_small(options).await,
-            Command::Consume(options) => consume::run(options),
+            Command::Consume(options) => consume::run(&options),
             Command::Transactions(options) => transactions::run(options).await,
             Command::Durable(options) => durable::run(options).await,
             Command::FloorDurable(options) => durable::floor(options),
@@ -143,6 +150,9 @@ fn main() -> Result<()> {
             Command::FloorConsume(options) => floor::consume(options),
             Command::FloorResponses(options) => responses::run(options).await,
             Command::FloorDecode(shape) => decode::run(shape),
+            Command::FloorClean(options) => decode::clean(&options),
+            Command::FloorDownload(options) => floor::download::run(&options),
+            Command::TlsProxy(options) => tls_proxy::run(options).await,
         }
     })
 }

@@ -132,16 +132,18 @@ pub fn replica(options: ReplicaOptions) -> Result<()> {
     fs::remove_file(&log.path)?;
     let (listener, address) = options.place.listen(0)?;
     println!("{address}");
-    append_replicated(accept(&listener)?, followers, &log.file, options.frame_bytes)
+    let appender = options
+        .place
+        .appender(&log.file, options.frame_bytes, 1 + followers.len())?;
+    append_replicated(accept(&listener)?, followers, appender)
 }
 
 fn append_replicated(
     mut producer: TcpStream,
     mut followers: Vec<TcpStream>,
-    log: &File,
-    frame_bytes: usize,
+    mut appender: Appender<'_>,
 ) -> Result<()> {
-    let mut appender = Appender::new(log, frame_bytes);
+    let frame_bytes = appender.frame_bytes;
     let mut responses = Vec::new();
     while let Some(frames) = appender.receive(&mut producer)? {
         for follower in &mut followers {
@@ -176,6 +178,7 @@ impl Replicas {
         command.arg("floor-replica").arg("--dir").arg(&place.dir);
         command.arg(format!("--socket-buffer-bytes={}", place.socket_buffer_bytes));
         command.arg(format!("--frame-bytes={frame_bytes}"));
+        command.args(place.tls.then_some("--tls"));
         command.args(followers.iter().map(|address| format!("--follower={address}")));
         let mut process = command.stdout(Stdio::piped()).spawn()?;
         let output = process.stdout.take();
@@ -220,8 +223,13 @@ mod tests {
             let followers = vec![dial(1), dial(2)];
             for (number, followers) in [(0, followers), (1, Vec::new()), (2, Vec::new())] {
                 let (listener, log) = (&listeners[number], &logs[number].file);
-                scope
-                    .spawn(move || append_replicated(accept(listener).unwrap(), followers, log, FRAME.len()));
+                scope.spawn(move || {
+                    append_replicated(
+                        accept(listener).unwrap(),
+                        followers,
+                        Appender::new(log, FRAME.len()),
+                    )
+                });
             }
             let mut responses = Responses::of(&producer).unwrap();
             for _ in 0..3 {

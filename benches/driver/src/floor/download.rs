@@ -1,0 +1,61 @@
+//! Baseline for remote reads: downloads ranges of objects into one buffer, computes their checksums, and sends them to a consumer.
+
+use std::hint::black_box;
+use std::io::{BufRead, BufReader, Read, Write};
+use std::net::TcpStream;
+use std::thread;
+use std::time::Instant;
+
+use anyhow::{Result, ensure};
+use clap::Args;
+
+use super::{Place, announce, joined, metered, read_all};
+use crate::pipeline::connect;
+
+/// The default of `max.partition.fetch.bytes`.
+const RANGE_BYTES: usize = 1 << 20;
+
+#[derive(Args)]
+pub struct Options {
+    #[command(flatten)]
+    place: Place,
+    /// Address of an object store that accepts anonymous requests.
+    #[arg(long)]
+    store: String,
+    /// Bucket and key of an object.
+    #[arg(long)]
+    object: String,
+    #[arg(long)]
+    object_bytes: usize,
+}
+
+pub fn run(options: &Options) -> Result<()> {
+    let (listener, address) = options.place.listen(0)?;
+    let (ranges, started_at) = (options.object_bytes / RANGE_BYTES, Instant::now());
+    thread::scope(|scope| {
+        let server = scope.spawn(|| metered(&listener, |consumer| relay(options, ranges, consumer)));
+        let work = read_all(&address, &[0], (ranges * RANGE_BYTES) as u64);
+        let cpu = joined(server.join())?;
+        work?.print("floor-download", started_at.elapsed(), cpu, None)
+    })
+}
+
+fn relay(options: &Options, ranges: usize, mut consumer: TcpStream) -> Result<()> {
+    let Options { store, object, .. } = options;
+    let (mut responses, mut buffer) = (BufReader::new(connect(store)?), vec![0; RANGE_BYTES]);
+    for first in (0..).step_by(RANGE_BYTES).take(ranges) {
+        let last = first + RANGE_BYTES - 1;
+        let request =
+            format!("GET /{object} HTTP/1.1\r\nHost: {store}\r\nRange: bytes={first}-{last}\r\n\r\n");
+        responses.get_mut().write_all(request.as_bytes())?;
+        let mut head = String::new();
+        while responses.read_line(&mut head)? > "\r\n".len() {}
+        ensure!(head.starts_with("HTTP/1.1 206"), "{object}: {head}");
+        responses.read_exact(&mut buffer)?;
+        black_box(crc_fast::crc32_iscsi(&buffer));
+        consumer.read_exact(&mut [0])?;
+        announce(&consumer, RANGE_BYTES)?;
+        consumer.write_all(&buffer)?;
+    }
+    Ok(())
+}
