@@ -205,10 +205,12 @@ fn is_qualifier(word: &str) -> bool {
 #[test]
 fn pure_crates_use_no_clock() {
     let banned = ["SystemTime::now", "Instant::now"];
+    // In the second file, the time determines only when a thread yields its core.
+    let exempt = ["src/core/base/clock.rs", "src/core/base/background.rs"];
     let mut offences = Vec::new();
     for source in sources()
         .iter()
-        .filter(|s| is_pure(&s.name) && s.name != "src/core/base/clock.rs")
+        .filter(|s| is_pure(&s.name) && !exempt.contains(&s.name.as_str()))
     {
         for (number, line) in source.production() {
             let code = line.split("//").next().unwrap_or("");

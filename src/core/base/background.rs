@@ -1,4 +1,4 @@
-//! Lower priority for long computations: they yield their core to other threads after each short turn (decision 51).
+//! Lower priority for long computations: they yield their core to other threads after each short turn (decision 50).
 //!
 //! [`run`] marks the work, and its loops call [`yield_if_due`] where they hold no lock that a request needs. Between these points, the
 //! thread has the normal priority, so it releases a lock as quickly as any other thread.

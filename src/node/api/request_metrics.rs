@@ -381,7 +381,7 @@ mod tests {
             is_controller: false,
         };
         let address: SocketAddr = "127.0.0.1:1".parse().unwrap();
-        ConnectionInfo::new(Arc::new(listener), address, address)
+        ConnectionInfo::new(std::sync::Arc::new(listener), address, address)
     }
 
     #[test]

@@ -38,7 +38,6 @@ struct Free {
 }
 
 /// Has one list of free buffers, so that a test does not depend on its core.
-#[cfg(test)]
 impl Default for BufferPool {
     fn default() -> Self {
         Self {

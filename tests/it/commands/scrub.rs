@@ -225,7 +225,7 @@ fn scrubs_and_losses_require_permissions() {
 }
 
 /// Writes an aborted value of the key `k` after a committed one, without a transaction index. Then starts a new segment.
-fn lose_transaction_index(options: &str) -> (Node, Commands) {
+fn lose_transaction_index() -> (Node, Commands) {
     let mut node = Node::start_with(&[&SETTINGS[..], &[("log.cleaner.backoff.ms", "20")]].concat());
     let ottla = Commands(node.address());
     ottla.create(options);
@@ -272,7 +272,7 @@ fn segments(dir: &Path) -> Vec<PathBuf> {
 
 #[test]
 fn a_missing_transaction_index_does_not_expose_aborted_records() {
-    let (node, ottla) = lose_transaction_index("");
+    let (node, ottla) = lose_transaction_index();
     assert!(ottla.ok("consume t --exit").starts_with("committed\nlater\n"));
     assert!(node.data().join(SEGMENT).with_extension("txnindex").exists());
     assert!(ottla.ok("scrub").contains("no damage"));
@@ -280,8 +280,9 @@ fn a_missing_transaction_index_does_not_expose_aborted_records() {
 
 #[test]
 fn compaction_does_not_use_a_missing_transaction_index() {
-    let (node, ottla) = lose_transaction_index("-c cleanup.policy=compact -c min.compaction.lag.ms=1d");
-    ottla.ok("topic alter t -c min.compaction.lag.ms=0 -c min.cleanable.dirty.ratio=0");
+    // In a compacted topic, the key lookup of `ottla produce` would restore the index.
+    let (node, ottla) = lose_transaction_index();
+    ottla.ok("topic alter t -c cleanup.policy=compact -c min.cleanable.dirty.ratio=0");
     let checkpoint = node.data().join("cleaner-offset-checkpoint");
     wait_until(|| fs::read_to_string(&checkpoint).is_ok_and(|text| text.contains("t 0 ")));
     assert!(ottla.ok(READ_UNCOMMITTED).starts_with("committed\nlater\n"));

@@ -75,7 +75,6 @@ impl Placement {
             }
             return Ok(Self::default());
         }
-        let has_choice = topic.partitions.len() > 1;
         let mut placement = Self {
             locations: None,
             tombstone_warning: (!options.tombstone).then(Once::new),
@@ -110,17 +109,11 @@ impl Placement {
             Some(key) if locations.evidence(key) == KeyEvidence::Found => {
                 warn_of_others(&locations, key, locations.partition(key))
             }
-            _ if !has_choice || locations.has_no_keys() => {}
+            _ if topic.partitions.len() <= 1 || locations.has_no_keys() => {}
             Some(key) if locations.evidence(key) == KeyEvidence::Inferred => {
                 eprintln!("warning: the key was not found, but not all records were searched");
             }
-            _ => match locations.partitioner() {
-                Some(Partitioner::Murmur2) => {}
-                Some(other) => eprintln!("Using {other}, which the keys of {name} follow."),
-                None => eprintln!(
-                    "warning: the partitioner of {name} is unknown, so records may not replace the values of their keys. Use --partition or --keep-partitions."
-                ),
-            },
+            _ => report_partitioner(&locations, name),
         }
         placement.locations = options.partition.is_none().then_some(locations);
         Ok(placement)
@@ -181,4 +174,14 @@ fn check_tombstone(locations: &KeyLocations, key: &[u8], options: &Produce) -> R
     };
     eprintln!("warning: {warning}");
     Ok(())
+}
+
+fn report_partitioner(locations: &KeyLocations, name: &str) {
+    match locations.partitioner() {
+        Some(Partitioner::Murmur2) => {}
+        Some(other) => eprintln!("Using {other}, which the keys of {name} follow."),
+        None => eprintln!(
+            "warning: the partitioner of {name} is unknown, so records may not replace the values of their keys. Use --partition or --keep-partitions."
+        ),
+    }
 }

@@ -71,6 +71,10 @@ pub(super) fn explanation(group: &GroupView, diagnosis: &Diagnosis) -> String {
         Verdict::Current if diagnosis.known_lag == Some(0) => format!("The group has {lag}"),
         Verdict::Current => format!("The group is at most {} behind", duration_text(CURRENT_MS)),
     };
+    with_unassigned_topic(sentence, group)
+}
+
+fn with_unassigned_topic(sentence: String, group: &GroupView) -> String {
     match unassigned_topics(group).first() {
         Some(topic) => format!("{sentence}. No member reads {topic}, which has unread records."),
         None => sentence + ".",

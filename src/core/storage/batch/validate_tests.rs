@@ -333,7 +333,7 @@ proptest! {
         let sent = build(options, &source);
         let fixed = CompressionType::Fixed(Compression::of(CODECS[to]));
         let lenient = ValidationRules { compression: fixed, after_max_ms: i64::MAX, ..rules() };
-        let stored = whole(&validate(sent.clone(), &lenient, NOW_MS).unwrap());
+        let stored = whole(&super::validate(sent.clone(), &lenient, NOW_MS, &mut WorkBudget::unlimited()).unwrap());
         prop_assert!(crc_is_valid(&stored));
         let (before, after) = (BatchHeader::parse(&sent).unwrap(), BatchHeader::parse(&stored).unwrap());
         prop_assert_eq!(after.codec(), Ok(CODECS[to]));

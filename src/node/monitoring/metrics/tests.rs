@@ -160,7 +160,11 @@ fn our_alerts_and_our_dashboard_have_data() {
     for file in ["alerts.yml", "dashboard.json"] {
         let report = catalog.check_file(&dir.join(file)).unwrap();
         assert!(
-            report.without_data.is_empty() && report.other_metrics.iter().all(|name| name == "up"),
+            report.without_data.is_empty()
+                && report
+                    .other_metrics
+                    .iter()
+                    .all(|name| name == "up" || name == "ALERTS"),
             "{report:?}"
         );
     }
