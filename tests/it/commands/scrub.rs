@@ -228,7 +228,7 @@ fn scrubs_and_losses_require_permissions() {
 fn lose_transaction_index() -> (Node, Commands) {
     let mut node = Node::start_with(&[&SETTINGS[..], &[("log.cleaner.backoff.ms", "20")]].concat());
     let ottla = Commands(node.address());
-    ottla.create(options);
+    ottla.create("");
     ottla.ok("produce t -k k committed");
     node.restart_after(|data| {
         let options = BatchOptions {

@@ -40,7 +40,7 @@ const signed = (/** @type {number} */ value) =>
 
 /**
  * Shows a figure of a broker, and its value after the plan if that differs.
- * @type {(broker: Api.BrokerBalance, field: keyof Api.Load, format: (value: number) => string) => Children}
+ * @type {(broker: Api.BrokerBalance, field: Exclude<keyof Api.Load, "deviation_of">, format: (value: number) => string) => Children}
  */
 function change({ before, after }, field, format) {
   const [old, next] = [format(before[field]), format(after[field])];
@@ -49,7 +49,7 @@ function change({ before, after }, field, format) {
 
 /**
  * @param {string} label
- * @param {keyof Api.Load} field
+ * @param {Exclude<keyof Api.Load, "deviation_of">} field
  * @param {(value: number) => string} format
  * @param {Partial<BrokerColumn>} [options]
  * @returns {BrokerColumn}
