@@ -282,7 +282,7 @@ fn a_missing_transaction_index_does_not_expose_aborted_records() {
 fn compaction_does_not_use_a_missing_transaction_index() {
     // In a compacted topic, the key lookup of `ottla produce` would restore the index.
     let (node, ottla) = lose_transaction_index();
-    ottla.ok("topic alter t -c cleanup.policy=compact -c min.cleanable.dirty.ratio=0");
+    ottla.ok("topic alter t -c cleanup.policy=compact -c min.cleanable.dirty.ratio=0 --yes");
     let checkpoint = node.data().join("cleaner-offset-checkpoint");
     wait_until(|| fs::read_to_string(&checkpoint).is_ok_and(|text| text.contains("t 0 ")));
     assert!(ottla.ok(READ_UNCOMMITTED).starts_with("committed\nlater\n"));
