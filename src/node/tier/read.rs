@@ -281,7 +281,7 @@ impl Tier {
             read_end == size_bytes && uses_all(reader, options.offset..extent.offsets.end),
         );
         if let Some(window) = window {
-            self.read_ahead(partition, found, window);
+            self.read_ahead(partition, found, options.offset, window);
         }
         Ok(ReadResult {
             downloaded: Some(records),
@@ -290,8 +290,16 @@ impl Tier {
         })
     }
 
-    fn read_ahead(self: &Arc<Self>, partition: &Arc<Partition>, found: &Found, window: usize) {
-        let window_max = (self.downloads.sequences.lock()).extend(partition.id(), &found.extent.offsets);
+    fn read_ahead(
+        self: &Arc<Self>,
+        partition: &Arc<Partition>,
+        found: &Found,
+        fetch_offset: i64,
+        window: usize,
+    ) {
+        // After a gap in the offsets, the previous extent ends at the fetch offset.
+        let offsets = fetch_offset.min(found.extent.offsets.start)..found.extent.offsets.end;
+        let window_max = (self.downloads.sequences.lock()).extend(partition.id(), &offsets);
         let (next, window) = (
             found.number + 1,
             window.clamp(WINDOW_MIN, WINDOW_MAX).min(window_max),

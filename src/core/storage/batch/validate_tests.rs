@@ -377,3 +377,17 @@ fn only_records_of_compressed_batches_have_a_size_limit() {
         assert_eq!(with_limit(record_bytes - 1), expected, "{codec:?}");
     }
 }
+
+/// Consumers, the cleaner and a recompression read only the first frame.
+#[test]
+fn records_in_a_second_lz4_frame_are_rejected() {
+    let (first, both) = (batch(Codec::None, &[1]), batch(Codec::None, &[1, 2]));
+    let frames = [&both[HEADER_BYTES..first.len()], &both[first.len()..]]
+        .map(|mut records| compression::compress(Compression::of(Codec::Lz4), &mut records).unwrap());
+    let header = BatchHeader::parse(&batch(Codec::Lz4, &[1, 2])).unwrap();
+    let sent = crate::batch::builder::seal(header, &frames.concat());
+    assert_eq!(
+        validate(sent, &rules(), NOW_MS),
+        Err(malformed(&BatchError::Truncated))
+    );
+}

@@ -64,7 +64,7 @@ impl<M: Machine> Shards<M> {
         partition: i32,
         command: M::Command,
     ) -> impl Future<Output = M::Response> + Send + use<M> {
-        let response = (self.shards.read().get(&partition)).map(|shard| shard.handle.submit(command));
+        let response = self.get(partition).map(|shard| shard.submit(command));
         async move {
             match response {
                 Some(response) => response.await,

@@ -13,6 +13,8 @@ pub(super) struct Limited<R> {
     inner: R,
     left: usize,
     bytes_max: usize,
+    /// The lz4 decoder reports an end after each frame, and then continues. All readers must see the same records, so the first end is final.
+    has_ended: bool,
 }
 
 impl<R: BufRead> Limited<R> {
@@ -20,6 +22,7 @@ impl<R: BufRead> Limited<R> {
         Self {
             inner,
             left: bytes_max,
+            has_ended: false,
             bytes_max,
         }
     }
@@ -36,8 +39,12 @@ impl<R: BufRead> Read for Limited<R> {
 
 impl<R: BufRead> BufRead for Limited<R> {
     fn fill_buf(&mut self) -> io::Result<&[u8]> {
+        if self.has_ended {
+            return Ok(&[]);
+        }
         let available = self.inner.fill_buf()?;
         if available.is_empty() {
+            self.has_ended = true;
             return Ok(available);
         }
         match available.get(..available.len().min(self.left)) {
