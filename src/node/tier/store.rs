@@ -439,10 +439,14 @@ impl RemoteStore {
         if self.is_file_system() || (keys.is_empty() && left_over.is_none()) {
             return Ok(());
         }
-        let probe = left_over.unwrap_or_else(|| self.probe_key());
-        if let Err(error) = self.write_and_remove(&probe).await {
-            self.failed_probes.lock().push(probe);
-            return Err(error);
+        let mut next = left_over.or_else(|| Some(self.probe_key()));
+        // Concurrent deletions may have left several probes, and this may be the last deletion.
+        while let Some(probe) = next {
+            if let Err(error) = self.write_and_remove(&probe).await {
+                self.failed_probes.lock().push(probe);
+                return Err(error);
+            }
+            next = self.failed_probes.lock().pop();
         }
         // The bucket may have returned only after the first attempt.
         stream::iter(keys)

@@ -56,3 +56,14 @@ fn errors_have_no_signatures() {
         "PUT https://host/key failed: why?"
     );
 }
+
+#[tokio::test]
+async fn a_deletion_removes_all_probes_that_have_failed() {
+    let store = in_memory();
+    for probe in ["a", "b"] {
+        store.put(probe, Bytes::new()).await.unwrap();
+        store.failed_probes.lock().push(probe.to_owned());
+    }
+    store.confirm_deletions(Vec::new()).await.unwrap();
+    assert_eq!(store.objects.list(None).count().await, 0);
+}
