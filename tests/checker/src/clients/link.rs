@@ -51,6 +51,8 @@ pub struct Link {
 /// Result of a request, including its retries.
 pub struct CallResult<A> {
     pub outcome: Outcome,
+    /// Whether an attempt had no definite response. It may reach the broker after its retry.
+    pub has_unknown_attempt: bool,
     /// The last response, even if it contains an error.
     pub response: Option<A>,
     /// Error code of the last response.
@@ -133,6 +135,7 @@ impl Link {
                 return CallResult {
                     outcome,
                     response: result.ok(),
+                    has_unknown_attempt: may_have_happened,
                     error,
                     leader_epoch,
                 };
@@ -141,6 +144,7 @@ impl Link {
                 return CallResult {
                     outcome: refused(may_have_happened),
                     response: result.ok(),
+                    has_unknown_attempt: may_have_happened,
                     error,
                     leader_epoch,
                 };

@@ -109,6 +109,12 @@ impl Producer {
             (self.producer_id, self.epoch) = (response.producer_id.0, response.producer_epoch);
             self.sequences.clear();
             self.forget_partitions();
+            if result.has_unknown_attempt {
+                // The request is not idempotent, so that attempt is an incarnation of its own.
+                self.shared
+                    .record(called, Action::Init { producer: self.name }, Outcome::Unknown);
+                self.name.incarnation += 1;
+            }
         }
         let producer = self.name;
         self.shared

@@ -214,6 +214,14 @@ impl<'h> Index<'h> {
             .unwrap_or(u64::MAX)
     }
 
+    /// Returns whether an earlier InitProducerId request had no response. If it arrives late, it fences this incarnation.
+    pub fn has_unknown_init_before(&self, producer: Producer) -> bool {
+        let earlier = self.inits.range(..producer).rev();
+        earlier
+            .take_while(|(other, _)| other.id == producer.id)
+            .any(|(_, operation)| operation.outcome == Outcome::Unknown)
+    }
+
     fn later_inits(&self, producer: Producer) -> impl Iterator<Item = &'h Operation> + '_ {
         let next = Producer {
             incarnation: producer.incarnation.saturating_add(1),

@@ -145,6 +145,11 @@ fn stable_offsets_wait(index: &Index, findings: &mut Findings) {
         let Some(transaction) = index.transactions.get(&txn) else {
             continue;
         };
+        // A fenced producer cannot end its transaction.
+        let has_ended = transaction.ends.iter().any(|(end, _)| end.outcome == Outcome::Ok);
+        if !has_ended && index.has_unknown_init_before(send.producer) {
+            continue;
+        }
         let ends = transaction.ends.iter().map(|(operation, _)| operation.called);
         let ended = ends.min().unwrap_or(u64::MAX);
         let until = ended.min(index.fencing_called(send.producer));
