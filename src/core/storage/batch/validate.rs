@@ -256,6 +256,9 @@ fn check_records(
     if source == Codec::None {
         return Pass::new(header, Scanner::unlimited(body), rules, now_ms).finish();
     }
+    if source == Codec::Lz4 {
+        compression::check_lz4_frame(body).map_err(|why| invalid(why.to_owned()))?;
+    }
     let stream = compression::decoder(source, body, DECOMPRESSED_BATCH_BYTES_MAX)
         .map_err(|error| malformed(&compression::stream_error(&error)))?;
     let scanner = Scanner::limited(stream, budget.quick_bytes(), rules.max_decompressed_message_bytes);

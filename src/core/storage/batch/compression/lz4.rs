@@ -5,6 +5,51 @@ use std::io::{self, BufRead};
 
 use lz4_flex::frame::{BlockMode, BlockSize, FrameDecoder, FrameEncoder, FrameInfo};
 
+const MAGIC: [u8; 4] = [0x04, 0x22, 0x4d, 0x18];
+/// Size of the frame descriptor without its optional content size and its checksum.
+const DESCRIPTOR_BYTES: usize = 2;
+const CONTENT_SIZE_BYTES: usize = 8;
+const BLOCK_CHECKSUM_BYTES: usize = 4;
+const CONTENT_SIZE_FLAG: u8 = 0x08;
+const BLOCK_CHECKSUM_FLAG: u8 = 0x10;
+const INDEPENDENT_BLOCKS_FLAG: u8 = 0x20;
+/// Flag in the size of a block.
+const UNCOMPRESSED: u32 = 1 << 31;
+
+/// Rejects the frames that [`decoder`] accepts and the Java consumer cannot read. Like Kafka, it ignores the bytes after the end mark.
+pub(crate) fn check_frame(blob: &[u8]) -> Result<(), &'static str> {
+    let Some(&[flags, ..]) = blob.strip_prefix(&MAGIC) else {
+        return Err("the records are not in the lz4 frame format");
+    };
+    if flags & INDEPENDENT_BLOCKS_FLAG == 0 {
+        return Err("the blocks of the lz4 frame are not independent");
+    }
+    let checksum_bytes = if flags & BLOCK_CHECKSUM_FLAG == 0 {
+        0
+    } else {
+        BLOCK_CHECKSUM_BYTES
+    };
+    let mut blocks = blob.get(descriptor_end(flags) + 1..);
+    while let Some((size, rest)) = blocks.and_then(<[u8]>::split_first_chunk) {
+        blocks = match u32::from_le_bytes(*size) {
+            0 | UNCOMPRESSED => return Ok(()),
+            size => rest.get((size & !UNCOMPRESSED) as usize + checksum_bytes..),
+        };
+    }
+    Err("the lz4 frame has no end mark")
+}
+
+/// Returns the position of the header checksum.
+fn descriptor_end(flags: u8) -> usize {
+    MAGIC.len()
+        + DESCRIPTOR_BYTES
+        + if flags & CONTENT_SIZE_FLAG == 0 {
+            0
+        } else {
+            CONTENT_SIZE_BYTES
+        }
+}
+
 pub(super) fn decoder(blob: &[u8]) -> impl BufRead + '_ {
     FrameDecoder::new(blob)
 }
@@ -22,19 +67,9 @@ pub(super) fn encode(from: &mut dyn BufRead) -> io::Result<Vec<u8>> {
 /// Corrects the header checksum of a frame. Clients before Kafka 0.10 included the magic number in it, and message sets
 /// of magic 0 still contain it.
 pub(crate) fn repair_descriptor(blob: &[u8]) -> Vec<u8> {
-    /// The frame descriptor: its position in the frame, its size without the optional content size field, and size and
-    /// flag of that field.
-    const DESCRIPTOR_AT: usize = 4;
-    const DESCRIPTOR_BYTES: usize = 2;
-    const CONTENT_SIZE_BYTES: usize = 8;
-    const CONTENT_SIZE_FLAG: u8 = 0x08;
-
     let mut repaired = blob.to_vec();
-    let has_size = blob
-        .get(DESCRIPTOR_AT)
-        .is_some_and(|flags| flags & CONTENT_SIZE_FLAG != 0);
-    let end = DESCRIPTOR_AT + DESCRIPTOR_BYTES + if has_size { CONTENT_SIZE_BYTES } else { 0 };
-    if let (Some(descriptor), Some(checksum)) = (blob.get(DESCRIPTOR_AT..end), repaired.get_mut(end)) {
+    let end = descriptor_end(blob.get(MAGIC.len()).copied().unwrap_or_default());
+    if let (Some(descriptor), Some(checksum)) = (blob.get(MAGIC.len()..end), repaired.get_mut(end)) {
         *checksum = (twox_hash::XxHash32::oneshot(0, descriptor) >> 8) as u8;
     }
     repaired
@@ -48,5 +83,22 @@ mod tests {
     fn the_frame_opens_as_kafka_writes_it() {
         let packed = encode(&mut b"abc".as_slice()).unwrap();
         assert_eq!(packed[..7], [0x04, 0x22, 0x4d, 0x18, 0x60, 0x40, 0x82]);
+    }
+
+    #[test]
+    fn frames_with_any_optional_fields_need_an_end_mark() {
+        let plain = vec![7; (128 << 10) + 1];
+        for options in 0..8 {
+            let frame = FrameInfo::new()
+                .block_size(BlockSize::Max64KB)
+                .block_checksums(options & 1 != 0)
+                .content_checksum(options & 2 != 0)
+                .content_size((options & 4 != 0).then_some(plain.len() as u64));
+            let mut encoder = FrameEncoder::with_frame_info(frame, Vec::new());
+            io::copy(&mut plain.as_slice(), &mut encoder).unwrap();
+            let packed = encoder.finish().unwrap();
+            assert_eq!(check_frame(&packed), Ok(()));
+            assert!((0..packed.len() - 4).all(|len| check_frame(&packed[..len]).is_err()));
+        }
     }
 }

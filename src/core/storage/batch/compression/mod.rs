@@ -20,7 +20,7 @@ use super::{BatchError, Codec};
 use limit::Limited;
 
 pub use self::zstd::reject_legacy_frames;
-pub(crate) use lz4::repair_descriptor as repair_lz4_descriptor;
+pub(crate) use lz4::{check_frame as check_lz4_frame, repair_descriptor as repair_lz4_descriptor};
 
 /// Buffer size for decompressed data.
 const BUFFER_BYTES: usize = 32 << 10;
