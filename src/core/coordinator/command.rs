@@ -56,7 +56,7 @@ pub enum Command {
     /// Updates the topic metadata of the groups.
     SetTopics(Arc<Topics>),
     /// Updates the broker's group settings. They apply to groups without their own settings.
-    SetManagedConfig(Arc<ManagedConfig>),
+    SetManagedConfig(ManagedConfig),
     /// Updates the settings of a group. With `None`, the broker's settings apply.
     SetGroupConfig(String, Option<ManagedConfig>),
     /// Responds with [`Response::ResolveRegexes`] as soon as a regular expression must be resolved.

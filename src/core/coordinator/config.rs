@@ -27,7 +27,7 @@ pub struct GroupConfig {
     pub offsets_retention_ms: i64,
     /// `group.consumer.migration.policy`
     pub consumer_migration: MigrationPolicy,
-    /// Settings for groups without their own settings.
+    /// Settings for groups without their own settings. Heartbeats write the reference count, so each shard has its own copy.
     pub managed: Arc<ManagedConfig>,
     /// Runs the assignors of large groups.
     pub executor: AssignorExecutor,

@@ -245,7 +245,7 @@ impl GroupShard {
                 Outcome::respond(token, Response::Done)
             }
             Command::SetManagedConfig(config) => {
-                Arc::make_mut(&mut self.config).managed = config;
+                Arc::make_mut(&mut self.config).managed = Arc::new(config);
                 Outcome::respond(token, Response::Done)
             }
             Command::SetGroupConfig(group, config) => {

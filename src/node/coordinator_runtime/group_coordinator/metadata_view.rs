@@ -26,7 +26,7 @@ pub(super) struct MetadataView {
     /// Racks of the brokers; brokers without a rack are not included.
     racks: BTreeMap<i32, String>,
     /// Group settings of the broker.
-    pub managed: Arc<ManagedConfig>,
+    pub managed: ManagedConfig,
     /// Groups whose own settings differ from the broker's.
     groups: BTreeMap<String, ManagedConfig>,
 }
@@ -106,8 +106,8 @@ impl MetadataView {
             return false;
         }
         let managed = managed_config(broker);
-        let has_changed = managed != *self.managed;
-        self.managed = Arc::new(managed);
+        let has_changed = managed != self.managed;
+        self.managed = managed;
         has_changed
     }
 
@@ -144,7 +144,7 @@ impl MetadataView {
             .get(&ConfigResource::new(ConfigKind::Group, group.as_str()));
         let own = own.iter().map(|(key, value)| (key.as_str(), value.as_str()));
         let config = group_managed_config(broker, &own.collect());
-        let differs = config != *self.managed;
+        let differs = config != self.managed;
         let config = differs.then_some(config);
         let before = match config.clone() {
             Some(config) => self.groups.insert(group.clone(), config),

@@ -178,7 +178,7 @@ impl GroupCoordinator {
         };
         let log = PartitionLog::new(partition, self.clock.clone(), self.runtime.clone());
         let config = GroupConfig {
-            managed: known.managed.clone(),
+            managed: Arc::new(known.managed.clone()),
             ..GroupConfig::clone(&self.options.groups)
         };
         let config = Arc::new(config);

@@ -5,6 +5,7 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, OnceLock, Weak};
 
 use arc_swap::{ArcSwap, Guard};
+use ottla_base::per_core::ReadMostly;
 use ottla_base::{Clock, TopicIdPartition};
 use ottla_metadata::Image;
 use ottla_peers::PeerError;
@@ -118,23 +119,24 @@ impl ClusterSnapshot {
 
 /// Brokers whose process may have ended, because they closed or refused the connection of a replica fetcher.
 #[derive(Default)]
-pub(crate) struct DisconnectedLeaders(Mutex<BTreeMap<i32, i64>>);
+pub(crate) struct DisconnectedLeaders(ReadMostly<BTreeMap<i32, i64>>);
 
 impl DisconnectedLeaders {
     /// Records the result of a fetch request. The time of the first failure is kept until a request succeeds.
     pub fn record<T>(&self, leader: i32, response: &Result<T, PeerError>, now_ms: i64) {
+        let is_known = self.0.read().contains_key(&leader);
         match response {
-            Ok(_) => drop(self.0.lock().remove(&leader)),
-            Err(error) if error.is_disconnect() => {
-                self.0.lock().entry(leader).or_insert(now_ms);
+            Ok(_) if is_known => drop(self.0.write().remove(&leader)),
+            Err(error) if error.is_disconnect() && !is_known => {
+                self.0.write().entry(leader).or_insert(now_ms);
             }
-            Err(_) => {}
+            _ => {}
         }
     }
 
     /// Returns the monotonic time of the first failure by broker id.
     pub fn since_ms(&self) -> BTreeMap<i32, i64> {
-        self.0.lock().clone()
+        self.0.read().clone()
     }
 }
 

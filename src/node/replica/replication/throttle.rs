@@ -75,9 +75,14 @@ impl Throttles {
     }
 }
 
-/// Throttle with a byte rate. `None` if there is no limit.
+/// Throttle with a byte rate.
 #[derive(Default)]
-pub(crate) struct Throttle(Mutex<Option<Budget>>);
+pub(crate) struct Throttle {
+    /// `None` if there is no limit.
+    budget: Mutex<Option<Budget>>,
+    /// Whether there is a budget. Without one, the replica fetchers share no lock.
+    has_limit: AtomicBool,
+}
 
 struct Budget {
     /// Bytes per second.
@@ -95,7 +100,7 @@ impl Throttle {
     /// Sets the limit in bytes per second; `i64::MAX` removes it. Bytes in excess of the previous limit still count, so
     /// frequent changes do not raise the rate.
     fn set_limit(&self, limit: i64, memory: Memory) {
-        let mut budget = self.0.lock();
+        let mut budget = self.budget.lock();
         let left = budget.as_mut().map_or(0.0, |budget| {
             budget.refill();
             budget.left
@@ -112,11 +117,12 @@ impl Throttle {
             rate,
             created,
         });
+        self.has_limit.store(budget.is_some(), Ordering::Relaxed);
     }
 
     /// Counts transferred bytes, even if they exceed the limit.
     pub fn record(&self, bytes: usize) {
-        if let Some(budget) = &mut *self.0.lock() {
+        if let Some(budget) = &mut *self.budget.lock() {
             budget.refill();
             let now_ms = budget.age_ms();
             // As in Kafka, an idle throttle accumulates no burst.
@@ -131,7 +137,7 @@ impl Throttle {
 
     /// Returns the rate of the throttled replicas, or 0 if there is no limit.
     pub fn bytes_per_second(&self) -> f64 {
-        self.0.lock().as_mut().map_or(0.0, |budget| {
+        self.budget.lock().as_mut().map_or(0.0, |budget| {
             let now_ms = budget.age_ms();
             budget.rate.per_second(budget.memory.windows(), now_ms)
         })
@@ -139,7 +145,10 @@ impl Throttle {
 
     /// Returns the time until which transfers must pause, or `None` if they are permitted now.
     pub fn closed_until(&self) -> Option<Instant> {
-        let mut budget = self.0.lock();
+        if !self.has_limit.load(Ordering::Relaxed) {
+            return None;
+        }
+        let mut budget = self.budget.lock();
         let budget = budget.as_mut()?;
         budget.refill();
         (budget.left < 0.0).then(|| budget.at + Duration::from_secs_f64(-budget.left / budget.bytes_for(1.0)))

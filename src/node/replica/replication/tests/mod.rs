@@ -446,6 +446,25 @@ async fn followers_below_the_log_start_restart_there() {
     assert_eq!(pair.follower.partition(0).log().log_start_offset(), 15);
 }
 
+/// A new log start offset can rewrite the leader epoch checkpoint.
+#[tokio::test(flavor = "multi_thread")]
+async fn a_new_log_start_offset_is_not_applied_on_a_runtime_thread() {
+    let pair = Pair::new(1);
+    pair.append(0, 10);
+    pair.wait_alike(0).await;
+    let follower = pair.follower.partition(0);
+    let position = follower.fetch_position(1).unwrap();
+    let may_sync = |log_start_offset| {
+        let data = crate::LeaderData {
+            high_watermark: 10,
+            log_start_offset,
+            records: bytes::Bytes::new(),
+        };
+        follower.append_may_sync(&position, &data)
+    };
+    assert_eq!([0, 5].map(may_sync), [false, true]);
+}
+
 #[tokio::test(flavor = "multi_thread")]
 async fn fetchers_leave_when_there_is_nothing_to_fetch() {
     let mut pair = Pair::new(1);
