@@ -1,7 +1,7 @@
 """The p99 of Produce at 1,000 requests per second, without and with expensive work in the broker.
 
-The clients that cause the work run at idle priority, so that only the broker's own work competes for the cores. benches/tiered, benches/console
-and benches/repair measure the same for transfers, searches and the scrubber."""
+The clients that cause the work run at idle priority. They can still delay other threads, so the floor of the replay is the p99 while `cat` reads
+the same files at idle priority. benches/tiered, benches/console and benches/repair measure the same for transfers, searches and the scrubber."""
 
 import os
 import shlex
@@ -33,15 +33,25 @@ def measure(bench, kind):
         for row in bench.wanted("background"):
             megabytes, result = WORKS[row.key](broker, bench.sizes)
             bench.add("background", row.key, kind, mb_per_s=megabytes / result["seconds"], **result)
+            if row.floor and kind == "ottla":
+                readers = (["cat", str(path)] for path in evicted_segments(broker))
+                bench.add("background", row.key, "floor", **beside(broker, *readers))
 
 
-def replay(broker, sizes):
-    size_bytes = 2 * sizes.cold_megabytes * 1_000_000
-    drive("produce", broker, topic="old", bytes=size_bytes)
-    for path in broker.partition_dir("old").glob("*.log"):
+def evicted_segments(broker):
+    paths = list(broker.partition_dir("old").glob("*.log"))
+    for path in paths:
         with path.open() as file:
             os.fsync(file.fileno())
             os.posix_fadvise(file.fileno(), 0, 0, os.POSIX_FADV_DONTNEED)
+    return paths
+
+
+def replay(broker, sizes):
+    size_bytes = 2 * CONSUMERS * sizes.megabytes * 1_000_000
+    create_topic(broker, "old", 1, segment_bytes=min(size_bytes // CONSUMERS, 1 << 30))
+    drive("produce", broker, topic="old", bytes=size_bytes)
+    evicted_segments(broker)
     share = size_bytes // CONSUMERS
     return size_bytes / 1e6, beside(broker, driver_command("consume", broker, topic="old", consumers=CONSUMERS, bytes=share, spacing=share // RECORD_BYTES))
 

@@ -4,7 +4,7 @@ The clients are those of the other rows, behind a proxy that adds TLS. All conne
 The floor adds one pass of that cipher for each connection that the records cross. The row with one replica has the CPU time of one node."""
 
 import subprocess
-from contextlib import ExitStack, closing
+from contextlib import ExitStack, closing, contextmanager
 
 import rows
 from combined_nodes import Cluster, wait_until
@@ -14,6 +14,7 @@ from side_by_side import cpu, drive, driver_command
 BATCHES = {"batch_records": 250, "acks": -1}
 # A consumer reads the topic this often.
 PASSES = 4
+WARM_UPS = {"kafka": 4, "ottla": 1}
 CPU = rows.Figure("cpu", rows.CPU, rows.at_most(1.2, "floor"), smoke=rows.STEADY)
 ROWS = SINGLE, PRODUCE, CONSUME = tuple(
     rows.Row("tls", key, f"TLS: {name}", (CPU,), floor, guarantees, also=("mb_per_s",), in_smoke=False) for key, name, floor, guarantees in (
@@ -28,18 +29,24 @@ def measure_floor(figures, options, work_dir):
         add(figures, row, "floor", drive(row.key, dir=work_dir, tls=True, bytes=options.megabytes * 1_000_000, **({} if row is CONSUME else BATCHES)))
 
 
-def measure(figures, kind, options, work_dir, tools):
-    work_dir.mkdir()
-    trust = create_certificate(work_dir)
-    settings = {**trust, "ssl.keystore.type": "PEM", "ssl.keystore.location": work_dir / "keystore.pem", "inter.broker.listener.name": "SSL"}
-    size_bytes = options.megabytes * 1_000_000
+@contextmanager
+def cluster_with_proxy(kind, work_dir, tools):
+    """Yields a cluster with TLS, and the address of the proxy for its first node."""
+    work_dir.mkdir(parents=True)
+    settings = tls_settings(work_dir)
     with closing(Cluster(kind, work_dir, tools, settings)) as cluster, ExitStack() as stack:
-        command = driver_command("tls-proxy", to=cluster.nodes[0].tls_bootstrap, certificate=trust["ssl.truststore.location"])
+        command = driver_command("tls-proxy", to=cluster.nodes[0].tls_bootstrap, certificate=settings["ssl.truststore.location"])
         proxy = stack.enter_context(subprocess.Popen(command, stdout=subprocess.PIPE, text=True))
         stack.callback(proxy.kill)
-        bootstrap = proxy.stdout.readline().strip()
-        # The first topic warms up the JVMs.
-        for topic, replicas, row in (("warm", 3, None), ("single", 1, SINGLE), ("measured", 3, PRODUCE)):
+        yield cluster, proxy.stdout.readline().strip()
+
+
+def measure(figures, kind, options, work_dir, tools):
+    size_bytes = options.megabytes * 1_000_000
+    with cluster_with_proxy(kind, work_dir, tools) as (cluster, bootstrap):
+        # The first topics warm up the JVMs.
+        warm_ups = [(f"warm-{number}", 3, None) for number in range(WARM_UPS[kind])]
+        for topic, replicas, row in (*warm_ups, ("single", 1, SINGLE), ("measured", 3, PRODUCE)):
             cluster.create_topic(topic, 1, replicas)
             wait_until(lambda topic=topic: cluster.leaders(topic))
             touch_memory(work_dir, replicas * size_bytes)
@@ -51,13 +58,14 @@ def measure(figures, kind, options, work_dir, tools):
     add(figures, CONSUME, kind, consumed)
 
 
-def create_certificate(directory):
-    """Writes `keystore.pem` with a self-signed certificate for all nodes. Returns the settings that trust it."""
+def tls_settings(directory):
+    """Writes `keystore.pem` with a self-signed certificate for all nodes. Returns the settings of nodes that use it."""
     key, certificate = directory / "key.pem", directory / "certificate.pem"
     subprocess.run(["openssl", "req", "-x509", "-newkey", "rsa:2048", "-nodes", "-subj", "/CN=node", "-addext", "subjectAltName=IP:127.0.0.1",
                     "-addext", "basicConstraints=CA:false", "-keyout", key, "-out", certificate], check=True, capture_output=True)
     (directory / "keystore.pem").write_text(key.read_text() + certificate.read_text())
-    return {"ssl.truststore.type": "PEM", "ssl.truststore.location": certificate}
+    return {"ssl.truststore.type": "PEM", "ssl.truststore.location": certificate,
+            "ssl.keystore.type": "PEM", "ssl.keystore.location": directory / "keystore.pem", "inter.broker.listener.name": "SSL"}
 
 
 def add(figures, row, kind, phases):

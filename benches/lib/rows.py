@@ -178,7 +178,8 @@ def background_rows():
     figures = (Figure("times_quiet", "x its quiet p99", at_most(2), smoke=NOISY), Figure("p99_ms", "ms", name="p99 beside it"))
     works = {"replay": "eight consumers that replay from the disk", "gzip": "four producers whose batches the broker compresses with gzip",
              "compaction": "the compaction of a zstd topic"}
-    return [*(Row("background", key, f"Produce beside {name}", figures, also=("mb_per_s",), in_smoke=False) for key, name in works.items()),
+    return [*(Row("background", key, f"Produce beside {name}", figures, "cat reads the files" if key == "replay" else "", also=("mb_per_s",), in_smoke=False)
+              for key, name in works.items()),
             Row("background", "progress", "compaction while producers saturate the cores", (Figure("mb_per_s", "MB/s", more_is_better=True),), in_smoke=False)]
 
 

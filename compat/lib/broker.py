@@ -49,6 +49,8 @@ class BrokerError(AssertionError):
 class Broker:
     """One node. `kind` is "ottla" or "kafka"; both use the same files and options."""
 
+    program = None  # path of another Ottla binary than $OTTLA_BIN
+
     def __init__(self, kind, work_dir, tools, overrides=None, log_dirs=1, heap="-Xmx512m"):
         self.kind = kind
         self.work_dir = Path(work_dir)
@@ -60,7 +62,6 @@ class Broker:
         self.overrides = {k: str(v) for k, v in (overrides or {}).items()}
         self.cluster_id = base64.urlsafe_b64encode(uuid.uuid4().bytes).decode().rstrip("=").replace("-", "A")
         self.env = {}  # additional environment variables of the process
-        self.program = None  # path of another Ottla binary than $OTTLA_BIN
         self.jars = KAFKA_HOME / "libs"  # another directory is that of an older Apache Kafka
         self.format_options = ["--standalone"]
         self.process = None
