@@ -13,7 +13,7 @@ const BLOCK_CHECKSUM_BYTES: usize = 4;
 const CONTENT_SIZE_FLAG: u8 = 0x08;
 const BLOCK_CHECKSUM_FLAG: u8 = 0x10;
 const INDEPENDENT_BLOCKS_FLAG: u8 = 0x20;
-/// Flag in the size of a block.
+/// Flag in the block size that marks an uncompressed block.
 const UNCOMPRESSED: u32 = 1 << 31;
 
 /// Rejects the frames that [`decoder`] accepts and the Java consumer cannot read. Like Kafka, it ignores the bytes after the end mark.
