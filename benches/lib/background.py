@@ -1,7 +1,8 @@
 """The p99 of Produce at 1,000 requests per second, without and with expensive work in the broker.
 
-The clients that cause the work run at idle priority. They can still delay other threads, so the floor of the replay is the p99 while `cat` reads
-the same files at idle priority. benches/tiered, benches/console and benches/repair measure the same for transfers, searches and the scrubber."""
+The clients that cause the work run at idle priority. They can still delay other threads, so the column "floor" of the replay has the p99 while
+`cat` reads the same files at idle priority. That is a control, not a lower bound. benches/tiered, benches/console and benches/repair measure the same
+for transfers, searches and the scrubber."""
 
 import os
 import shlex

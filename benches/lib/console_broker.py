@@ -6,7 +6,7 @@ import socket
 import threading
 from contextlib import closing, contextmanager
 
-from harness import eventually
+from combined_nodes import wait_until
 from ports import free_ports
 from side_by_side import BenchBroker
 
@@ -20,7 +20,7 @@ class ConsoleBroker:
         # All searches and tails come from one address, whose default share is too small for them.
         settings = {"ottla.console.listeners": f"127.0.0.1:{self.port}", "ottla.console.memory.bytes": str(2 << 30)}
         self.broker = BenchBroker("ottla", work_dir, None, settings).start()
-        eventually(self.is_listening, "the console listens")
+        wait_until(self.is_listening)
         self.connecting = threading.Semaphore(CONNECTING_MAX)
         self.headers = {"Content-Type": "application/json", "Origin": f"http://127.0.0.1:{self.port}"}
         with self.request("session") as response:

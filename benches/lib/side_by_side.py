@@ -69,8 +69,7 @@ class BenchBroker(Broker):
         """User and system time of the process in seconds. The sum is exact, the parts have the resolution of clock ticks."""
         fields = Path(f"/proc/{self.pid}/stat").read_text().rsplit(")", 1)[1].split()
         user, system = int(fields[11]), int(fields[12])
-        # Clock id for the CPU time of another process, computed as in clock_getcpuclockid.
-        total = time.clock_gettime((~self.pid << 3) | 2)
+        total = process_cpu_s(self.pid)
         user_s = total * user / max(user + system, 1)
         return user_s, total - user_s
 
@@ -82,6 +81,11 @@ class BenchBroker(Broker):
                 "-XX:InitiatingHeapOccupancyPercent=35", "-XX:+ExplicitGCInvokesConcurrent", "-Djava.awt.headless=true",
                 "-Dkafka.loglevel=INFO", f"-Dlog4j2.configurationFile={log4j}", "-cp", f"{KAFKA_HOME}/libs/*", "kafka.Kafka",
                 str(self.properties_path)]
+
+
+def process_cpu_s(pid):
+    # The clock id is computed as in clock_getcpuclockid.
+    return time.clock_gettime((~pid << 3) | 2)
 
 
 def build(*packages, with_kafka=True):

@@ -50,3 +50,8 @@ def test_macos(ctx, machine, apple_name, node_name):
     assert (manifest["os"], manifest["cpu"]) == (["darwin"], [node_name])
     with zipfile.ZipFile(jar) as archive:
         assert f"ottla/testing/MacOSX-{machine}/ottla" in archive.namelist()
+
+
+def test_training_load(ctx):
+    """The training load of profile-guided optimization completes. Otherwise, only a release would run it."""
+    ctx.sh(PACKAGING / "train", os.environ["OTTLA_BIN"], timeout=3600)
