@@ -6,9 +6,11 @@ use std::hint::black_box;
 use std::path::{Path, PathBuf};
 use std::time::Instant;
 
-use anyhow::{Context, Result, bail};
+use anyhow::{Context, Result};
+use bytes::Buf;
 use clap::Args;
 use ottla_storage::batch::{BatchHeader, Codec, HEADER_BYTES, compression};
+use zstd::bulk::Decompressor;
 
 use crate::histogram::Histogram;
 use crate::process::{Cpu, Work};
@@ -23,17 +25,41 @@ pub fn run(shape: Shape) -> Result<()> {
     let batch = shape.batch();
     let codec = BatchHeader::parse(&batch)?.codec()?;
     let packed = batch.get(HEADER_BYTES..).context("a short batch")?;
+    let (mut decoder, mut buffer) = (Decompressor::new()?, vec![0; PLAIN_BYTES_MAX]);
     let (before, started_at) = (Cpu::of_this_thread()?, Instant::now());
     let mut latencies = Histogram::default();
     for _ in 0..requests {
         let at = Instant::now();
-        black_box(compression::decompress(codec, packed, PLAIN_BYTES_MAX)?);
+        black_box(decompress(codec, packed, &mut decoder, &mut buffer)?);
         latencies.record(at.elapsed());
     }
     let cpu = Cpu::of_this_thread()?.since(before);
     shape
         .work(latencies)
         .print("floor-decode", started_at.elapsed(), cpu, None)
+}
+
+/// Returns the decompressed size. For lz4 and zstd, calls the library directly, without an allocation.
+fn decompress(
+    codec: Codec,
+    packed: &[u8],
+    decoder: &mut Decompressor<'_>,
+    buffer: &mut [u8],
+) -> Result<usize> {
+    const LZ4_HEADER_BYTES: usize = 7;
+    Ok(match codec {
+        Codec::Lz4 => {
+            // The blocks of the benchmarks are all compressed, and have no checksums.
+            let (mut blocks, mut size_bytes) = (&packed[LZ4_HEADER_BYTES..], 0);
+            while let len @ 1.. = blocks.try_get_u32_le()? as usize {
+                size_bytes +=
+                    lz4_flex::decompress_into(blocks.split_off(..len).context("a short block")?, buffer)?;
+            }
+            size_bytes
+        }
+        Codec::Zstd => decoder.decompress_to_buffer(packed, buffer)?,
+        _ => compression::decompress(codec, packed, PLAIN_BYTES_MAX)?.len(),
+    })
 }
 
 #[derive(Args)]
@@ -52,7 +78,7 @@ pub fn clean(options: &CleanOptions) -> Result<()> {
     let (old, new) = (sealed_batches(&options.before)?, sealed_batches(&options.after)?);
     let checksums: HashSet<_> = old.iter().map(|(header, _)| header.crc).collect();
     let changed = new.iter().filter(|(header, _)| !checksums.contains(&header.crc));
-    let (mut encoder, mut decoder) = (zstd::bulk::Compressor::new(0)?, zstd::bulk::Decompressor::new()?);
+    let (mut encoder, mut decoder) = (zstd::bulk::Compressor::new(0)?, Decompressor::new()?);
     let (mut buffer, started_at) = (vec![0; PLAIN_BYTES_MAX], Instant::now());
     let plain = |(header, body): &(BatchHeader, Vec<u8>)| {
         Ok((
@@ -63,12 +89,7 @@ pub fn clean(options: &CleanOptions) -> Result<()> {
     let changed: Vec<_> = changed.map(plain).collect::<Result<_>>()?;
     let before = Cpu::of_this_thread()?;
     for (header, body) in old.iter().chain(&old) {
-        black_box(match header.codec()? {
-            // The batches of `fill-keys` have one block, between the header of the frame and its end mark.
-            Codec::Lz4 => lz4_flex::decompress_into(&body[11..body.len() - 4], &mut buffer)?,
-            Codec::Zstd => decoder.decompress_to_buffer(body, &mut buffer[..])?,
-            codec => bail!("{codec:?} has no lower bound"),
-        });
+        black_box(decompress(header.codec()?, body, &mut decoder, &mut buffer)?);
     }
     for (codec, records) in &changed {
         black_box(match codec {
