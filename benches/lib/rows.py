@@ -176,7 +176,6 @@ def log_rows(sizes):
 
 def background_rows():
     figures = (Figure("times_quiet", "x its quiet p99", at_most(2), smoke=NOISY), Figure("p99_ms", "ms", name="p99 beside it"))
-    # The replay is the last one, because a virtual machine can be throttled for a while after it.
     works = {"gzip": "four producers whose batches the broker compresses with gzip", "compaction": "the compaction of a zstd topic",
              "replay": "eight consumers that replay from the disk"}
     return [*(Row("background", key, f"Produce beside {name}", figures, "cat reads the files" if key == "replay" else "", also=("mb_per_s",), in_smoke=False)
