@@ -51,6 +51,7 @@ def test_two_zstd_frames(ctx):
     assert produce(ctx, ZSTD, zstd_frame(FIRST) + zstd_frame(SECOND)) == (NO_ERROR, ["a", "b"])
 
 
+@pytest.mark.ci
 @pytest.mark.parametrize("frame", [
     pytest.param(lz4_frame(FIRST + SECOND, LINKED_BLOCKS), id="linked-blocks"),
     pytest.param(lz4_frame(FIRST + SECOND)[:-4], id="no-end-mark"),
