@@ -27,8 +27,7 @@ const SLICES_MAX: usize = 64;
 const SMALL_BYTES: usize = 512;
 /// Maximum size of the buffer for small parts that a connection keeps between responses.
 const KEPT_BYTES_MAX: usize = 2 * SMALL_BYTES;
-/// File ranges up to this size are read into memory instead of using `sendfile`, one at a time for each connection.
-/// Longer ranges do not benefit.
+/// Maximum total size of the file ranges of one response that are read into memory instead of using `sendfile`. Longer ranges do not benefit.
 const SHORT_RANGE_BYTES: usize = 64 << 10;
 
 /// Responses that wait for the socket.
@@ -60,6 +59,8 @@ impl Outbound {
             // part.
             self.small.reserve(SMALL_BYTES);
         }
+        let is_behind_others = !self.chunks.is_empty();
+        let mut readable_bytes = if is_behind_others { 0 } else { SHORT_RANGE_BYTES };
         self.small.extend_from_slice(&size.to_be_bytes());
         self.small.extend_from_slice(body.header());
         for chunk in body.into_chunks() {
@@ -67,8 +68,8 @@ impl Outbound {
                 Chunk::Bytes(bytes) | Chunk::New(bytes, _) if bytes.len() <= SMALL_BYTES => {
                     self.small.extend_from_slice(&bytes)
                 }
-                Chunk::File(range) if self.reads(&range) => {}
-                Chunk::New(_, range) if !self.chunks.is_empty() => {
+                Chunk::File(range) if self.reads(&range, &mut readable_bytes) => {}
+                Chunk::New(_, range) if is_behind_others => {
                     self.gather();
                     self.chunks.push_back(Chunk::File(range));
                 }
@@ -81,10 +82,16 @@ impl Outbound {
         Ok(())
     }
 
-    /// Reads a short range into the buffer for small parts, unless other responses wait for the socket.
-    fn reads(&mut self, range: &FileSlice) -> bool {
-        if range.len > SHORT_RANGE_BYTES || !self.chunks.is_empty() || self.small.len() > SMALL_BYTES {
+    /// Reads a short range into the buffer for small parts, if it is in the page cache.
+    fn reads(&mut self, range: &FileSlice, readable_bytes: &mut usize) -> bool {
+        if range.len > *readable_bytes {
             return false;
+        }
+        // A failed read also counts, because its buffer stays allocated.
+        *readable_bytes -= range.len;
+        if self.small.len() > SMALL_BYTES {
+            // A buffer that grows would copy the previous ranges again.
+            self.gather();
         }
         // Includes space for the end of the response.
         self.small.reserve(range.len + SMALL_BYTES);
@@ -328,6 +335,53 @@ mod tests {
         let mut body = Body::from(Bytes::from_static(b"head"));
         body.push(chunk);
         body
+    }
+
+    #[tokio::test]
+    async fn the_short_ranges_of_one_response_are_read_up_to_a_limit() {
+        const BYTES: usize = SHORT_RANGE_BYTES / 20;
+        let (stream, mut peer, records, chunk) = with_records(BYTES + 30).await;
+        let Chunk::New(memory, file) = chunk else {
+            unreachable!()
+        };
+        let mut outbound = Outbound::default();
+        let mut expected = Vec::new();
+        // The last two ranges of each response are new. The second response waits behind the first one, so it keeps no records in memory.
+        for (ranges, unread) in [(23, 1), (4, 5)] {
+            let (mut body, mut sent) = (Body::from(Bytes::from_static(b"head")), b"head".to_vec());
+            for at in 0..ranges {
+                let range = FileSlice {
+                    position: file.position + at as u64,
+                    len: BYTES,
+                    ..file.clone()
+                };
+                body.push(if at + 2 < ranges {
+                    Chunk::File(range)
+                } else {
+                    Chunk::New(memory.slice(at..at + BYTES), range)
+                });
+                body.push(Chunk::Bytes(Bytes::from_static(b"next")));
+                sent.extend([&records[at..at + BYTES], b"next"].concat());
+            }
+            expected.extend([&(sent.len() as u32).to_be_bytes()[..], &sent].concat());
+            outbound.push(body).unwrap();
+            assert_eq!(
+                outbound
+                    .chunks
+                    .iter()
+                    .filter(|chunk| chunk.memory().is_none())
+                    .count(),
+                unread
+            );
+        }
+        let mut received = vec![0; expected.len()];
+        let reader = std::thread::spawn(move || peer.read_exact(&mut received).map(|()| received));
+        while !outbound.is_empty() {
+            stream.writable().await.unwrap();
+            outbound.write(&stream).unwrap();
+            outbound.loaded(None);
+        }
+        assert_eq!(reader.join().unwrap().unwrap(), expected);
     }
 
     #[tokio::test]
