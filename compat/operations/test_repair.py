@@ -107,6 +107,62 @@ def test_all_replicas_crash(ctx, damage):
     expect_repaired_as_leader(cluster, numbered(5), original)
 
 
+@pytest.mark.ci
+@pytest.mark.parametrize("checkpoint", ["current", "outdated"])
+def test_lost_tail_with_a_new_epoch(ctx, checkpoint):
+    """The last leader crashes and loses synced records, together with the unsynced ones of its last epoch. Its follower is outside the ISR. If
+    the leader does not know that epoch, the follower keeps its copy."""
+    cluster = Cluster(ctx, 3, settings={"replica.high.watermark.checkpoint.interval.ms": 100, "log.initial.task.delay.ms": 0, RECOVERY_TIMEOUT: 0})
+    cluster.create("t", [1, 2])
+    cluster.write("t", "synced", "synced")
+    cluster[1].restart()
+    cluster.wait_for("t", isr=[1, 2])
+    path = cluster[1].replica_dir("t") / "leader-epoch-checkpoint"
+    outdated = path.read_text()
+    # The second checkpoint starts after the first record of the epoch is committed.
+    for entry in ("t 0 3", "t 0 4"):
+        cluster.write("t", "new epoch")
+        eventually(lambda entry=entry: entry in (cluster[1].log_dirs[0] / "replication-offset-checkpoint").read_text(), "the checkpoint is written")
+    original = log_bytes(cluster[1])
+    cluster[2].stop()
+    cluster.wait_for("t", isr=[1])
+    cluster[1].kill9()
+    cluster[1].segments("t")[0].write_bytes(b"")
+    if checkpoint == "outdated":
+        path.write_text(outdated)
+        cluster[1].start()
+        cluster.wait_for("t", leader=1)
+        cluster[2].start()
+        eventually(lambda: cluster[1].read("t") == ([], CORRUPT_MESSAGE), "consumers receive an error")
+        stays(lambda: log_bytes(cluster[2]) == original, "the follower keeps its copy", 3)
+        cluster[2].stop()
+        cluster[1].stop()
+        shutil.copy(cluster[2].replica_dir("t") / path.name, path)
+    expect_repaired_as_leader(cluster, ["synced", "synced", "new epoch", "new epoch"], original)
+
+
+@pytest.mark.ci
+def test_accepted_loss_across_epochs(ctx):
+    """A follower replicates the replacement for lost records of two leader epochs, and joins the ISR."""
+    cluster = Cluster(ctx, 3)
+    cluster.create("t", [1, 2])
+    cluster.write("t", "kept")
+    cluster[2].stop()
+    cluster.write("t", "lost")
+    cluster[1].restart()
+    cluster.write("t", "lost")
+    cluster[1].stop()
+    cluster[1].segments("t")[0].write_bytes(log_bytes(cluster[2]))
+    cluster[1].start()
+    cluster[2].start()
+    eventually(lambda: cluster[1].read("t") == (["kept"], CORRUPT_MESSAGE), "consumers receive an error")
+    eventually(lambda: ottla("repair", "t", "--accept-loss", "--yes", "-b", cluster.any.bootstrap)[0] == 0, "the loss is accepted")
+    cluster.wait_for("t", isr=[1, 2])
+    cluster.write("t", "new")
+    cluster.expect_values("t", ["kept", "new"])
+    assert log_bytes(cluster[2]) == log_bytes(cluster[1])
+
+
 def test_diverged_replica(ctx):
     """The leader has lost the first batch of its epoch and its epoch checkpoint. It does not take the batch of a replica that has diverged there."""
     cluster = Cluster(ctx, 4)

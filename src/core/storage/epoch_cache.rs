@@ -5,7 +5,8 @@
 //!
 //! Each batch contains its leader epoch, so recovery finds all epochs after the recovery point in the batches. The file
 //! therefore needs an epoch only when the recovery point advances past its first record ([`EpochCache::persist`]). This
-//! way, a broker can become leader of thousands of partitions without writing files.
+//! way, a broker can become leader of thousands of partitions without writing files. Because batches can be damaged, the
+//! checkpoint of the high watermarks also writes the epochs of committed records.
 
 #![deny(clippy::indexing_slicing)]
 

@@ -8,6 +8,7 @@
 //! replace newer ones. Its holder takes no lock of a log.
 
 use std::sync::{Arc, Weak};
+use std::time::{Duration, Instant};
 
 use ottla_base::TopicPartition;
 
@@ -15,6 +16,10 @@ use super::{LogDir, LogDirs, Logs};
 use crate::checkpoints::{self, CLEANER, HIGH_WATERMARK, LOG_START, Offsets, RECOVERY_POINT};
 use crate::error::Result;
 use crate::log::Log;
+
+/// Time after which a checkpoint of the high watermarks stops writing `leader-epoch-checkpoint` files. Each needs two syncs, a
+/// failover can outdate thousands, and the other maintenance of the directory waits.
+const EPOCH_WRITES_MAX: Duration = Duration::from_millis(250);
 
 /// A checkpoint file of a log directory.
 pub(super) struct CheckpointFile {
@@ -135,10 +140,39 @@ impl LogDirs {
     /// Writes the high watermarks. Called every `replica.high.watermark.checkpoint.interval.ms`, because they change
     /// with every append.
     pub fn checkpoint_high_watermarks(&self, dir: &LogDir) -> Result<()> {
-        let changes = &dir.disk().log_changes;
+        let has_changed = dir.disk().log_changes.take_new_high_watermarks();
+        let epochs = if has_changed && !dir.is_offline() {
+            self.write_committed_epochs(dir)
+        } else {
+            Ok(())
+        };
         dir.write_checkpoints(&self.logs, |file| {
-            file.name == HIGH_WATERMARK && (changes.take_new_high_watermarks() || !file.is_written)
+            file.name == HIGH_WATERMARK && (has_changed || !file.is_written)
         })
+        .and(epochs)
+    }
+
+    /// See [`Log::has_unwritten_committed_epoch`].
+    fn write_committed_epochs(&self, dir: &LogDir) -> Result<()> {
+        let outdated = self
+            .logs()
+            .into_iter()
+            .filter(|log| log.dir_id() == dir.id() && log.has_unwritten_committed_epoch());
+        let (started_at, mut result) = (Instant::now(), Ok(()));
+        for log in outdated {
+            // The next checkpoint continues after a failure or at the limit, even if the logs are idle.
+            dir.disk().log_changes.set_new_high_watermarks();
+            match log.write_committed_epochs() {
+                // The log was deleted or moved in the meantime.
+                Err(error) if error.is_not_found() => {}
+                Err(error) if error.is_disk_full() => return Err(error),
+                written => result = result.and(written),
+            }
+            if started_at.elapsed() >= EPOCH_WRITES_MAX {
+                break;
+            }
+        }
+        result
     }
 
     /// Writes the log start offsets. If the process crashes before that, records removed by DeleteRecords reappear.

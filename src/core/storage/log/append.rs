@@ -151,12 +151,9 @@ impl Log {
         let Some(first) = headers.first() else {
             return Ok(self.nothing_appended());
         };
-        if writer
-            .removed_epoch
-            .is_some_and(|removed| first.leader_epoch < removed)
-        {
+        if self.precedes_removed_epoch(first.leader_epoch) {
             self.epochs.lock().write()?;
-            writer.removed_epoch = None;
+            self.removed_epoch.store(i64::MIN, Ordering::Release);
         }
         let mut rest = (headers.as_slice(), batches);
         while !rest.0.is_empty() {

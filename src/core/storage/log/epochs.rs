@@ -13,6 +13,7 @@ use std::sync::atomic::Ordering;
 use super::Log;
 use super::read::{index_of, retry_if_deleted};
 use crate::batch_iter::{DamagedRange, PositionedBatch};
+use crate::disk::Durability;
 use crate::epoch_cache::EpochStart;
 use crate::error::{Result, StorageError};
 use crate::reads::Blocking;
@@ -70,6 +71,26 @@ impl Log {
         }
         self.assign_epoch(epoch, start);
         Ok(())
+    }
+
+    /// Returns whether the file lacks an epoch that recovery may need. If synced records at the log end are damaged after a crash, the
+    /// damaged range reaches the checkpointed high watermark, and only the file identifies the copies on other replicas.
+    pub(crate) fn has_unwritten_committed_epoch(&self) -> bool {
+        self.recovery_point() > 0
+            && !self.is_closed()
+            && !self.epochs.lock().is_persisted(self.high_watermark())
+    }
+
+    /// Returns whether the append of a batch of `epoch` must first remove a later epoch from the file, which needs a sync.
+    pub fn precedes_removed_epoch(&self, epoch: i32) -> bool {
+        i64::from(epoch) < self.removed_epoch.load(Ordering::Acquire)
+    }
+
+    /// Writes and syncs the epochs of the committed records. Blocks.
+    pub(crate) fn write_committed_epochs(&self) -> Result<()> {
+        self.epochs
+            .lock()
+            .persist(self.high_watermark(), Durability::Synced)
     }
 
     /// Returns false if the first batch from `offset` on has another epoch than the cache.

@@ -430,6 +430,7 @@ impl UnrecoveredLog {
             truncations: AtomicU64::new(0),
             checkpoints: OnceLock::new(),
             has_outdated_checkpoints: AtomicBool::new(false),
+            removed_epoch: AtomicI64::new(parts.removed_epoch.map_or(i64::MIN, i64::from)),
             closed: AtomicBool::new(false),
             known_epochs: ArcSwap::new(Arc::clone(parts.epochs.entries())),
             epochs: Mutex::new(parts.epochs),
@@ -437,7 +438,6 @@ impl UnrecoveredLog {
             first_verified_epoch: AtomicI64::new(latest_epoch),
             flushing: Mutex::new(()),
             writer: Mutex::new(Writer {
-                removed_epoch: parts.removed_epoch,
                 producers: ProducerState::default(),
                 verifications: Verifications::new(seeds.1),
                 snapshot_offset: 0,

@@ -121,6 +121,8 @@ pub struct Log {
     /// Not set for the metadata log and for future replicas, which have no checkpoint entries.
     checkpoints: OnceLock<DirCheckpoints>,
     has_outdated_checkpoints: AtomicBool,
+    /// Largest epoch that the load has removed from `epochs`, but not from their file, or `i64::MIN`. See [`EpochCache::confine`].
+    removed_epoch: AtomicI64,
     /// Set when the partition is deleted or the log is closed. Appends are then rejected.
     closed: AtomicBool,
     epochs: Mutex<EpochCache>,
@@ -139,8 +141,6 @@ pub struct Log {
 
 /// State protected by the lock of the log.
 struct Writer {
-    /// Largest leader epoch that is in the checkpoint file although it was removed at startup. See [`EpochCache::confine`].
-    removed_epoch: Option<i32>,
     producers: ProducerState,
     verifications: Verifications,
     /// Offset of the latest producer snapshot on disk.

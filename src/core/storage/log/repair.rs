@@ -250,36 +250,37 @@ impl Rewrite<'_> {
         apply_batch(&mut self.producers, header, bytes).map_or(Ok(()), |txn| output.push_aborted(&txn))
     }
 
-    /// Replaces lost records by a batch without records, which consumers and followers pass. The lost range may have contained
+    /// Replaces lost records by batches without records, which consumers and followers pass. The lost range may have contained
     /// transaction markers, so it gets one for each open transaction whose outcome this replica knows.
+    ///
+    /// Each leader epoch gets its own batch. A follower would truncate a batch that exceeds the end of its epoch.
     pub fn append_lost(&mut self, offsets: Range<i64>) -> Result<()> {
-        let mut options = BatchOptions {
-            base_offset: offsets.start,
-            leader_epoch: self.log.expected_epoch(offsets.start),
-            ..BatchOptions::default()
+        let (log, mut offset) = (self.log, offsets.start);
+        let at = |base_offset, options| BatchOptions {
+            base_offset,
+            leader_epoch: log.expected_epoch(base_offset),
+            ..options
         };
-        for (marker_options, marker) in self.markers_for(&offsets, options)? {
-            let marker_options = BatchOptions {
-                base_offset: options.base_offset,
-                ..marker_options
-            };
-            self.append_built(&control_batch(marker_options, self.now_ms, &[marker]))?;
-            options.base_offset += 1;
+        for (options, marker) in self.markers_for(&offsets)? {
+            self.append_built(&control_batch(at(offset, options), self.now_ms, &[marker]))?;
+            offset += 1;
         }
-        if options.base_offset < offsets.end {
-            let last_offset_delta = i32::try_from(offsets.end - options.base_offset - 1).unwrap_or(i32::MAX);
+        while offset < offsets.end {
+            let options = at(offset, BatchOptions::default());
+            let epoch_end = log.end_offset_for_epoch(options.leader_epoch).map(|(_, end)| end);
+            let end = epoch_end
+                .filter(|end| (offset + 1..offsets.end).contains(end))
+                .unwrap_or(offsets.end);
+            let last_offset_delta = i32::try_from(end - offset - 1).unwrap_or(i32::MAX);
             self.append_built(&BatchBuilder::empty(options, last_offset_delta))?;
+            offset = end;
         }
         Ok(())
     }
 
     /// Returns the markers for [`Self::append_lost`], at most one for each offset. If a transaction continues after the range, its
     /// marker splits it into two with the same outcome.
-    fn markers_for(
-        &self,
-        offsets: &Range<i64>,
-        options: BatchOptions,
-    ) -> Result<Vec<(BatchOptions, ControlRecord)>> {
+    fn markers_for(&self, offsets: &Range<i64>) -> Result<Vec<(BatchOptions, ControlRecord)>> {
         let segments = self.log.segments();
         let first = index_of(&segments, offsets.start);
         let aborted = match aborted_txns(&segments, first, offsets.start, offsets.start, Blocking::Allowed) {
@@ -311,7 +312,7 @@ impl Rewrite<'_> {
                 producer_id,
                 producer_epoch,
                 transactional: true,
-                ..options
+                ..BatchOptions::default()
             };
             markers.push((
                 rank,

@@ -204,6 +204,7 @@ impl Partition {
     pub(crate) fn append_may_sync(&self, position: &FetchPosition, data: &LeaderData) -> bool {
         let log = self.log.load();
         log.has_outdated_checkpoints()
+            || (!data.records.is_empty() && log.precedes_removed_epoch(position.last_fetched_epoch))
             || data.log_start_offset > log.log_start_offset()
             || position.offset < log.log_end_offset()
             || ends_in_dropped_range(position, data)

@@ -146,8 +146,7 @@ impl Partition {
 
 /// Returns the diverging epoch and its end offset if the reader's last epoch conflicts with this log (KIP-595).
 ///
-/// Fails if a follower would truncate at damaged records. Their epoch may be a guess, so the follower may have their only copy. It could
-/// not fetch them anyway.
+/// Fails if a follower would truncate at damaged records. Their epoch may be a guess, so the follower may have their only copy.
 fn diverging_epoch(log: &Log, request: &ReadRequest<'_>) -> Result<Option<(i32, i64)>, ReplicaError> {
     if request.last_fetched_epoch == NO_EPOCH {
         return Ok(None);
@@ -160,17 +159,26 @@ fn diverging_epoch(log: &Log, request: &ReadRequest<'_>) -> Result<Option<(i32, 
     if offset < log.log_start_offset() {
         return Err(ReplicaError::OffsetOutOfRange);
     }
-    if end < offset && end >= log.log_start_offset() && request.options.bound == ReadBound::LogEnd {
-        let damaged_ranges = log.damaged_ranges();
-        if let Some(range) = damaged_ranges
-            .iter()
-            .find(|range| (range.first_offset..range.next_offset).contains(&end))
-        {
-            return Err(ReplicaError::Read(ReadError::Corrupt {
-                first_offset: range.first_offset,
-                next_offset: range.next_offset,
-            }));
+    let is_unknown_epoch = epoch < request.last_fetched_epoch;
+    if !is_unknown_epoch && end >= offset {
+        return Ok(None);
+    }
+    if end >= log.log_start_offset() && request.options.bound == ReadBound::LogEnd {
+        // The follower's epoch may have started in the last batches before `end`. In a compacted log, the follower must still truncate,
+        // because the repair can need a source that has caught up.
+        let may_hide_epoch = is_unknown_epoch && log.is_uncompacted();
+        for range in log.damaged_ranges().iter() {
+            let (first_offset, next_offset) = (range.first_offset, range.next_offset);
+            let is_damaged = |offset| (first_offset..next_offset).contains(&offset);
+            if (end < offset && is_damaged(end))
+                || (may_hide_epoch && first_offset < offset && is_damaged(end - 1))
+            {
+                return Err(ReplicaError::Read(ReadError::Corrupt {
+                    first_offset,
+                    next_offset,
+                }));
+            }
         }
     }
-    Ok((epoch < request.last_fetched_epoch || end < offset).then_some((epoch, end)))
+    Ok(Some((epoch, end)))
 }
