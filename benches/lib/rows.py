@@ -110,7 +110,7 @@ def produce_rows():
 
 def codec_rows():
     figures = (Figure("cpu", CPU, at_most(1 / 2, "kafka"), smoke=STEADY), Figure("user", USER, at_most(1.3, "floor"), name="user"))
-    return [Row("hot", f"produce-{codec}", f"produce 1 KiB, {codec}, requests of 100 KB before it", figures, "decoder alone",
+    return [Row("hot", f"produce-{codec}", f"produce 1 KiB, {codec}, 100 records per request", figures, "decoder alone",
                 also=THROUGHPUT, in_smoke=codec == "lz4", work=produced(100, 0.3, codec))
             for codec in ("lz4", "zstd", "gzip", "snappy")]
 

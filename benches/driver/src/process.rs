@@ -165,9 +165,12 @@ impl Cpu {
     }
 
     pub fn since(self, before: Self) -> Self {
+        let total_s = self.user_s + self.system_s - before.user_s - before.system_s;
+        // The error of the split can exceed the parts of a short phase.
+        let user_s = (self.user_s - before.user_s).min(total_s).max(0.0);
         Self {
-            user_s: self.user_s - before.user_s,
-            system_s: self.system_s - before.system_s,
+            user_s,
+            system_s: total_s - user_s,
         }
     }
 
