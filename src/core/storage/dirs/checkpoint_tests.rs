@@ -68,7 +68,7 @@ fn each_change_of_a_high_watermark_is_checkpointed() {
     let (node, disk) = SimulatedDisk::node();
     let dirs = node.start();
     let checkpoint = || {
-        dirs.checkpoint_high_watermarks(&dirs.dirs()[0])
+        dirs.checkpoint_high_watermarks(&dirs.dirs()[0], || false)
             .map(|()| disk.durable(&node)[1])
     };
     assert_eq!(checkpoint().unwrap(), None);
@@ -85,6 +85,25 @@ fn each_change_of_a_high_watermark_is_checkpointed() {
     assert_eq!(checkpoint().unwrap(), Some(9));
     dirs.delete_logs(std::slice::from_ref(&log), 0).unwrap();
     assert_eq!(checkpoint().unwrap(), None);
+}
+
+#[test]
+fn later_checkpoints_write_the_remaining_epochs_of_idle_logs() {
+    let (node, _) = SimulatedDisk::node();
+    let dirs = node.start();
+    let logs = [0, 1].map(|n| checkpointed(&dirs, n));
+    for log in &logs {
+        log.assign_epoch(77, 10);
+        append(log, 1);
+    }
+    let has_epoch = |log: &Arc<Log>| {
+        let file = std::fs::read_to_string(log.path().join(crate::epoch_cache::FILE_NAME));
+        file.unwrap().ends_with("77 10\n")
+    };
+    for expected in [[true, false], [true, true]] {
+        dirs.checkpoint_high_watermarks(&dirs.dirs()[0], || true).unwrap();
+        assert_eq!(logs.each_ref().map(has_epoch), expected);
+    }
 }
 
 /// Creates a log with the offsets 4 to 9, and an entry in each checkpoint.

@@ -8,7 +8,6 @@
 //! replace newer ones. Its holder takes no lock of a log.
 
 use std::sync::{Arc, Weak};
-use std::time::{Duration, Instant};
 
 use ottla_base::TopicPartition;
 
@@ -16,10 +15,6 @@ use super::{LogDir, LogDirs, Logs};
 use crate::checkpoints::{self, CLEANER, HIGH_WATERMARK, LOG_START, Offsets, RECOVERY_POINT};
 use crate::error::Result;
 use crate::log::Log;
-
-/// Time after which a checkpoint of the high watermarks stops writing `leader-epoch-checkpoint` files. Each needs two syncs, a
-/// failover can outdate thousands, and the other maintenance of the directory waits.
-const EPOCH_WRITES_MAX: Duration = Duration::from_millis(250);
 
 /// A checkpoint file of a log directory.
 pub(super) struct CheckpointFile {
@@ -138,11 +133,11 @@ impl LogDirs {
     }
 
     /// Writes the high watermarks. Called every `replica.high.watermark.checkpoint.interval.ms`, because they change
-    /// with every append.
-    pub fn checkpoint_high_watermarks(&self, dir: &LogDir) -> Result<()> {
+    /// with every append. First writes the leader epochs of committed records, until `is_time_up`. The next call writes the rest.
+    pub fn checkpoint_high_watermarks(&self, dir: &LogDir, is_time_up: impl Fn() -> bool) -> Result<()> {
         let has_changed = dir.disk().log_changes.take_new_high_watermarks();
         let epochs = if has_changed && !dir.is_offline() {
-            self.write_committed_epochs(dir)
+            self.write_committed_epochs(dir, is_time_up)
         } else {
             Ok(())
         };
@@ -153,14 +148,14 @@ impl LogDirs {
     }
 
     /// See [`Log::has_unwritten_committed_epoch`].
-    fn write_committed_epochs(&self, dir: &LogDir) -> Result<()> {
+    fn write_committed_epochs(&self, dir: &LogDir, is_time_up: impl Fn() -> bool) -> Result<()> {
         let outdated = self
             .logs()
             .into_iter()
             .filter(|log| log.dir_id() == dir.id() && log.has_unwritten_committed_epoch());
-        let (started_at, mut result) = (Instant::now(), Ok(()));
+        let mut result = Ok(());
         for log in outdated {
-            // The next checkpoint continues after a failure or at the limit, even if the logs are idle.
+            // The next checkpoint continues after a failure or at the time limit, even if the logs are idle.
             dir.disk().log_changes.set_new_high_watermarks();
             match log.write_committed_epochs() {
                 // The log was deleted or moved in the meantime.
@@ -168,7 +163,7 @@ impl LogDirs {
                 Err(error) if error.is_disk_full() => return Err(error),
                 written => result = result.and(written),
             }
-            if started_at.elapsed() >= EPOCH_WRITES_MAX {
+            if is_time_up() {
                 break;
             }
         }

@@ -292,7 +292,10 @@ mod tests {
         let dirs = node.start();
         append(&create(&dirs, 0), 1);
         std::fs::remove_dir_all(&node.paths[0]).unwrap();
-        assert!(dirs.checkpoint_high_watermarks(&dirs.dirs()[0]).is_err());
+        assert!(
+            dirs.checkpoint_high_watermarks(&dirs.dirs()[0], || false)
+                .is_err()
+        );
         assert!(dirs.dirs()[0].is_offline());
     }
 

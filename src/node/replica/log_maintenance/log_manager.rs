@@ -22,6 +22,10 @@ use ottla_tasks::{critical, critical_blocking, spawn_blocking};
 use tokio::sync::watch;
 use tokio::task::JoinHandle;
 
+/// Time after which a checkpoint of the high watermarks stops writing `leader-epoch-checkpoint` files. Each needs two syncs, a
+/// failover can outdate thousands, and the other jobs of the directory wait.
+const EPOCH_WRITES_MAX: Duration = Duration::from_millis(250);
+
 /// Interval of each job, named after Kafka's broker settings, and the limits of the quarantine.
 #[derive(Clone, Copy, Debug)]
 pub struct Intervals {
@@ -303,10 +307,14 @@ impl JobSchedule {
             MaintenanceJob::LogStarts => {
                 report("write the log starts", self.dirs.checkpoint_log_starts(&self.dir))
             }
-            MaintenanceJob::HighWatermarks => report(
-                "write the high watermarks",
-                self.dirs.checkpoint_high_watermarks(&self.dir),
-            ),
+            MaintenanceJob::HighWatermarks => {
+                let started_at = Instant::now();
+                let is_time_up = || started_at.elapsed() >= EPOCH_WRITES_MAX;
+                report(
+                    "write the high watermarks and leader epochs",
+                    self.dirs.checkpoint_high_watermarks(&self.dir, is_time_up),
+                );
+            }
         }
     }
 
