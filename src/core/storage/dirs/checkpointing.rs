@@ -147,7 +147,7 @@ impl LogDirs {
         .and(epochs)
     }
 
-    /// See [`Log::has_unwritten_committed_epoch`].
+    /// Writes the outdated `leader-epoch-checkpoint` files of a directory. See [`Log::has_unwritten_committed_epoch`].
     fn write_committed_epochs(&self, dir: &LogDir, is_time_up: impl Fn() -> bool) -> Result<()> {
         let outdated = self
             .logs()

@@ -73,15 +73,15 @@ impl Log {
         Ok(())
     }
 
-    /// Returns whether the file lacks an epoch that recovery may need. If synced records at the log end are damaged after a crash, the
-    /// damaged range reaches the checkpointed high watermark, and only the file identifies the copies on other replicas.
+    /// Returns whether `leader-epoch-checkpoint` lacks an epoch that a repair may need. If synced records at the log end are damaged
+    /// after a crash, the damaged range reaches the checkpointed high watermark. Only their epochs identify the copies on other replicas.
     pub(crate) fn has_unwritten_committed_epoch(&self) -> bool {
         self.recovery_point() > 0
             && !self.is_closed()
             && !self.epochs.lock().is_persisted(self.high_watermark())
     }
 
-    /// Returns whether the append of a batch of `epoch` must first remove a later epoch from the file, which needs a sync.
+    /// Returns whether the append of a batch of `epoch` must first remove a later epoch from `leader-epoch-checkpoint`, which needs a sync.
     pub fn precedes_removed_epoch(&self, epoch: i32) -> bool {
         i64::from(epoch) < self.removed_epoch.load(Ordering::Acquire)
     }

@@ -121,7 +121,7 @@ pub struct Log {
     /// Not set for the metadata log and for future replicas, which have no checkpoint entries.
     checkpoints: OnceLock<DirCheckpoints>,
     has_outdated_checkpoints: AtomicBool,
-    /// Largest epoch that the load has removed from `epochs`, but not from their file, or `i64::MIN`. See [`EpochCache::confine`].
+    /// Largest leader epoch that was removed at startup but is still in the checkpoint file, or `i64::MIN`. See [`EpochCache::confine`].
     removed_epoch: AtomicI64,
     /// Set when the partition is deleted or the log is closed. Appends are then rejected.
     closed: AtomicBool,
