@@ -5,6 +5,7 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use bytes::{Bytes, BytesMut};
+use kafka_protocol::messages::broker_registration_request::Feature;
 use kafka_protocol::messages::create_topics_request::{
     CreatableReplicaAssignment, CreatableTopic, CreatableTopicConfig,
 };
@@ -19,7 +20,7 @@ use kafka_protocol::messages::{
 use kafka_protocol::protocol::{Decodable, Encodable, Request, StrBytes};
 use ottla_base::ids::METADATA_TOPIC_ID;
 use ottla_base::platform::ReservedPort;
-use ottla_base::{Clock, ErrorCode, ManualClock, SystemClock};
+use ottla_base::{Clock, ErrorCode, ManualClock, SystemClock, Uuid};
 use ottla_broker::Environment;
 
 use crate::client::{Client, TIMEOUT};
@@ -433,6 +434,49 @@ fn registrations_that_cannot_be() {
         (registration(2, CLUSTER_ID), ErrorCode::InvalidRegistration),
     ] {
         assert_eq!(client.call(4, &request).error_code, expected.code());
+    }
+}
+
+/// Another process can replace a registration before its first heartbeat, even before the broker has read it from the log.
+#[test]
+fn a_broker_that_is_replaced_during_its_start_does_not_hang() {
+    let at = free_address();
+    let controller = controller(&at, "controller");
+    let mut broker = join(&at, "2");
+    let features = ottla_metadata::features::SUPPORTED.iter().map(|feature| {
+        Feature::default()
+            .with_name(feature.name.into())
+            .with_min_supported_version(feature.min)
+            .with_max_supported_version(feature.max)
+    });
+    let request = BrokerRegistrationRequest::default()
+        .with_broker_id(BrokerId(2))
+        .with_cluster_id(CLUSTER_ID)
+        .with_features(features.collect())
+        .with_log_dirs(vec![Uuid::new_v4()]);
+    let mut other = Client::connect(controller.controller_address());
+    let mut register = || {
+        other
+            .call(4, &request.clone().with_incarnation_id(Uuid::new_v4()))
+            .error_code
+    };
+    for _ in 0..10 {
+        broker.close();
+        until("the session has ended", || register() == 0);
+        let start = std::thread::spawn(move || (broker.try_start(), broker));
+        let deadline = Instant::now() + TIMEOUT * 3;
+        while !start.is_finished() {
+            assert!(Instant::now() < deadline, "the start neither succeeds nor fails");
+            register();
+        }
+        let result;
+        (result, broker) = start.join().unwrap();
+        if let Err(error) = result {
+            assert!(
+                error.contains("node.id=2") || error.contains("unfenced"),
+                "{error}"
+            );
+        }
     }
 }
 

@@ -59,7 +59,11 @@ impl Joining {
     ) -> Result<BrokerRole, BrokerError> {
         let lifecycle = BrokerLifecycle::register(node.controller.clone(), self.identity.clone()).await?;
         self.identity.previous_broker_epoch = lifecycle.epoch();
-        (&mut self.is_known).await.map_err(io::Error::other)?;
+        tokio::select! {
+            known = &mut self.is_known => known.map_err(io::Error::other)?,
+            // If a later registration is applied in the same batch, no image contains that of this process.
+            () = lifecycle.replaced() => return Err(BrokerError::Replaced(self.identity.broker_id)),
+        }
         warn_about_lower_min_isr(node);
         let membership = Membership {
             broker_id: self.identity.broker_id,
@@ -189,11 +193,10 @@ impl BrokerRole {
 
     /// Resolves when the broker must stop, because its disks failed or another process replaced its registration.
     pub async fn failed(&self) {
-        let why = tokio::select! {
-            why = self.dir_failures.must_stop() => why,
-            () = self.lifecycle.replaced() => "another broker with this node.id is registered",
-        };
-        error!("{why}");
+        tokio::select! {
+            why = self.dir_failures.must_stop() => error!("{why}"),
+            () = self.lifecycle.replaced() => error!("{}", BrokerError::Replaced(self.membership.broker_id)),
+        }
     }
 
     /// Performs the controlled shutdown, if it is enabled: serves requests until other brokers have taken over the partitions and

@@ -101,6 +101,8 @@ pub enum BrokerError {
     Observer(#[from] ObserverError),
     #[error("this broker cannot join its cluster: {0}")]
     Registration(#[from] Problem),
+    #[error("another broker has registered with node.id={0}; each broker needs its own node.id")]
+    Replaced(i32),
     #[error("this broker stopped before the controller unfenced it; the log says why")]
     NotUnfenced,
     #[error("failed to start a thread: {0}")]

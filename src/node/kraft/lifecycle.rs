@@ -84,8 +84,6 @@ pub struct BrokerLifecycle {
     identity: Identity,
     /// Broker epoch of the current registration.
     epoch: AtomicI64,
-    /// Set when another process has registered with this `node.id`.
-    is_replaced: watch::Sender<bool>,
     /// Set at shutdown. No heartbeat may follow the one that requests the controlled shutdown.
     is_leaving: watch::Sender<bool>,
     /// Time of the registration, or of the last heartbeat that the controller has accepted.
@@ -109,7 +107,6 @@ impl BrokerLifecycle {
                         controller,
                         identity,
                         epoch: AtomicI64::new(epoch),
-                        is_replaced: watch::Sender::default(),
                         is_leaving: watch::Sender::default(),
                         accepted_at: Mutex::new(Instant::now()),
                     };
@@ -138,7 +135,19 @@ impl BrokerLifecycle {
 
     /// Resolves when another process has registered with this `node.id`.
     pub async fn replaced(&self) {
-        is_set(&self.is_replaced).await;
+        let is_successor = |broker: &Arc<Broker>| {
+            broker.epoch > self.epoch() && broker.incarnation_id != self.identity.incarnation_id
+        };
+        let has_successor = |image: &Arc<Image>| {
+            image
+                .brokers
+                .get(&self.identity.broker_id)
+                .is_some_and(is_successor)
+        };
+        if self.controller.published().wait_for(has_successor).await.is_err() {
+            // The node no longer receives metadata and stops.
+            std::future::pending().await
+        }
     }
 
     /// Makes [`Self::send_heartbeats`] end after the heartbeat in flight. A cancelled heartbeat could still reach the
@@ -210,7 +219,9 @@ impl BrokerLifecycle {
                     }
                 }
                 Ok(Err(problem)) if problem.code == ErrorCode::StaleBrokerEpoch => {
-                    self.handle_lost_registration()
+                    warn!(
+                        "this broker is no longer registered; stop it, or restart it unless another broker has its node.id"
+                    );
                 }
                 Ok(Err(problem)) if problem.code == ErrorCode::NotController => {
                     warn!(error = problem.message, "heartbeat failed");
@@ -282,17 +293,6 @@ impl BrokerLifecycle {
             }
             Ok(Err(problem)) => warn!(%problem, "cannot register the log dirs"),
             Err(_) => warn!("cannot register the log dirs: the controller does not answer"),
-        }
-    }
-
-    /// Handles STALE_BROKER_EPOCH. The metadata may show the cause only at a later heartbeat.
-    fn handle_lost_registration(&self) {
-        let image = self.controller.image();
-        let registered = image.brokers.get(&self.identity.broker_id);
-        if registered.is_some_and(|broker| broker.epoch > self.epoch()) {
-            self.is_replaced.send_replace(true);
-        } else {
-            warn!("this broker is no longer registered; stop it, or restart it to join the cluster again");
         }
     }
 

@@ -23,33 +23,28 @@ pub(super) struct Session {
     shutdown_offset: Option<i64>,
     /// The broker has refused a connection since its last heartbeat.
     pub(super) is_suspected: bool,
-    /// The session began with the election of this controller, and the broker has not reached it yet.
-    is_inherited: bool,
+    pub(super) contact: Contact,
+}
+
+/// The event that has last started or renewed a session.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Contact {
+    /// This controller was elected while the broker was unfenced.
+    Election,
+    /// A new incarnation of the broker has registered.
+    Registration,
+    Heartbeat,
 }
 
 impl Session {
-    pub(super) fn new(now_ms: i64) -> Self {
+    pub(super) fn new(contact: Contact, now_ms: i64) -> Self {
         Self {
             last_contact_ms: now_ms,
             metadata_offset: -1,
             shutdown_offset: None,
             is_suspected: false,
-            is_inherited: false,
+            contact,
         }
-    }
-
-    /// Returns the session of a broker that was unfenced when this controller was elected.
-    pub(super) fn inherited(now_ms: i64) -> Self {
-        Self {
-            is_inherited: true,
-            ..Self::new(now_ms)
-        }
-    }
-
-    /// Returns whether the broker has sent a heartbeat. If not, the session only exists to give it time for the first
-    /// one.
-    pub(super) fn has_sent_heartbeat(&self) -> bool {
-        self.metadata_offset >= 0
     }
 
     pub(super) fn is_valid(&self, now_ms: i64, timeout_ms: i64) -> bool {
@@ -116,7 +111,7 @@ impl Controller {
         let session = self
             .sessions
             .entry(broker.id)
-            .or_insert_with(|| Session::new(now_ms));
+            .or_insert_with(|| Session::new(Contact::Heartbeat, now_ms));
         if before == State::ControlledShutdown {
             // The records that elect other leaders for the partitions of this broker are not after this offset.
             session.shutdown_offset.get_or_insert(image.offset);
@@ -144,7 +139,7 @@ impl Controller {
             self.sessions.remove(&broker.id);
         } else if let Some(session) = self.sessions.get_mut(&broker.id) {
             session.last_contact_ms = now_ms;
-            session.is_inherited = false;
+            session.contact = Contact::Heartbeat;
             session.metadata_offset = request.current_metadata_offset;
         }
         let response = HeartbeatResponse {
@@ -180,7 +175,7 @@ impl Controller {
     /// controller hangs, a broker finds this one only after a request has timed out (decision 40).
     fn fencing_timeout_ms(&self, session: &Session) -> i64 {
         let timeout_ms = i64::from(self.config.get(keys::BROKER_SESSION_TIMEOUT_MS));
-        if !session.is_inherited {
+        if session.contact != Contact::Election {
             return timeout_ms;
         }
         timeout_ms.max(

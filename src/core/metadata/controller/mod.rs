@@ -174,7 +174,12 @@ impl Controller {
             .brokers
             .values()
             .filter(|broker| !broker.fenced)
-            .map(|broker| (broker.id, brokers::Session::inherited(now_ms)))
+            .map(|broker| {
+                (
+                    broker.id,
+                    brokers::Session::new(brokers::Contact::Election, now_ms),
+                )
+            })
             .collect();
         self.displaced = maintenance::nodes(image).map(|id| (id, 0)).collect();
         self.reports = Arc::new(ReplicaReports::pending(image));

@@ -4,9 +4,10 @@ use ottla_base::{ErrorCode, Uuid};
 use ottla_config::balancer::{Directive, PREFIX};
 use ottla_config::{Settings as _, keys};
 
+use super::brokers::{Contact, Session};
 use super::configs::config_record;
 use super::decommissioned::resume_decommission;
-use super::{Controller, Outcome, Problem, brokers::Session};
+use super::{Controller, Outcome, Problem};
 use crate::features::METADATA_VERSION;
 use crate::image::{Broker, ConfigResource, Endpoint, FeatureRange, Image};
 use crate::records::{Record, RegisterBrokerRecord, UnregisterBrokerRecord};
@@ -72,8 +73,10 @@ impl Controller {
         }
         records.push(record.into());
         records.extend(resume_decommission(image, request));
-        let session = Session::new(now_ms);
-        self.sessions.insert(request.broker_id, session);
+        if existing.is_none_or(|broker| broker.incarnation_id != request.incarnation_id) {
+            let session = Session::new(Contact::Registration, now_ms);
+            self.sessions.insert(request.broker_id, session);
+        }
         Ok(Outcome {
             records,
             response: broker_epoch,
@@ -121,11 +124,17 @@ impl Controller {
             return Ok(());
         };
         let timeout_ms = self.config.get(keys::BROKER_SESSION_TIMEOUT_MS).into();
-        // If the broker runs in this process, the process that registered before has ended, because this one holds the
-        // lock of the log directories. The new registration therefore does not wait for the old session to expire.
-        let is_own = Some(broker.id) == self.local_broker();
-        let is_alive = self.sessions.get(&broker.id).is_some_and(|session| {
-            session.is_valid(now_ms, timeout_ms) && (session.has_sent_heartbeat() || !is_own)
+        let session = self
+            .sessions
+            .get(&broker.id)
+            .filter(|session| session.is_valid(now_ms, timeout_ms));
+        let is_alive = session.is_some_and(|session| match session.contact {
+            Contact::Heartbeat => true,
+            // As in Kafka, a registration can be replaced until its first heartbeat.
+            Contact::Registration => false,
+            // If the broker runs in this process, its previous process has ended, because this one holds the lock of the log
+            // directories.
+            Contact::Election => Some(broker.id) != self.local_broker(),
         });
         if !is_alive || broker.in_controlled_shutdown || self.is_suspected(broker.id) {
             return Ok(());
@@ -244,4 +253,37 @@ fn check_directories(image: &Image, request: &RegisterBroker) -> Result<(), Prob
         }
     }
     Ok(())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::controller::tests::TestController;
+
+    #[test]
+    fn a_fenced_broker_that_is_alive_keeps_its_place() {
+        let mut harness = TestController::started();
+        assert!(harness.heartbeat(true, false).is_fenced);
+        let refused = harness.register(Uuid::from_u128(1001), -1).unwrap_err();
+        assert_eq!(refused.code, ErrorCode::DuplicateBrokerRegistration);
+        harness.now_ms += 9_000;
+        harness.register(Uuid::from_u128(1001), -1).unwrap();
+    }
+
+    #[test]
+    fn a_registration_without_a_heartbeat_is_replaced_immediately() {
+        let mut harness = TestController::started();
+        harness.now_ms += 9_000;
+        harness.register(Uuid::from_u128(1001), -1).unwrap();
+        harness.join(Uuid::from_u128(1002), -1);
+    }
+
+    #[test]
+    fn a_running_broker_keeps_its_session_when_it_registers_again() {
+        let mut harness = TestController::started();
+        let incarnation_id = harness.image().brokers[&1].incarnation_id;
+        harness.register(incarnation_id, -1).unwrap();
+        let refused = harness.register(Uuid::from_u128(1001), -1).unwrap_err();
+        assert_eq!(refused.code, ErrorCode::DuplicateBrokerRegistration);
+    }
 }

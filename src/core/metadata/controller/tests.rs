@@ -59,7 +59,7 @@ pub(super) fn config() -> Arc<BrokerConfig> {
 pub(super) struct TestController {
     pub(super) controller: Controller,
     replay: Replay,
-    now_ms: i64,
+    pub(super) now_ms: i64,
 }
 
 impl TestController {
@@ -141,7 +141,7 @@ impl TestController {
         Ok(self.done(outcome))
     }
 
-    fn heartbeat(&mut self, want_fence: bool, want_shut_down: bool) -> HeartbeatResponse {
+    pub(super) fn heartbeat(&mut self, want_fence: bool, want_shut_down: bool) -> HeartbeatResponse {
         let image = self.image();
         let request = Heartbeat {
             broker_id: 1,
@@ -169,7 +169,7 @@ impl TestController {
         self.done(outcome.unwrap());
     }
 
-    fn join(&mut self, incarnation_id: Uuid, previous: i64) -> i64 {
+    pub(super) fn join(&mut self, incarnation_id: Uuid, previous: i64) -> i64 {
         let epoch = self.register(incarnation_id, previous).unwrap();
         assert!(self.heartbeat(true, false).is_fenced);
         assert!(!self.heartbeat(false, false).is_fenced);
@@ -232,16 +232,6 @@ fn leaders_recover_after_an_unclean_shutdown() {
     let image = harness.image();
     let p = image.partition("t", 0).unwrap();
     assert_eq!((p.leader, &p.isr, p.leader_recovery), (1, &vec![1], 1));
-}
-
-#[test]
-fn a_fenced_broker_that_is_alive_keeps_its_place() {
-    let mut harness = TestController::started();
-    assert!(harness.heartbeat(true, false).is_fenced);
-    let refused = harness.register(Uuid::from_u128(1001), -1).unwrap_err();
-    assert_eq!(refused.code, ErrorCode::DuplicateBrokerRegistration);
-    harness.now_ms += 9_000;
-    harness.register(Uuid::from_u128(1001), -1).unwrap();
 }
 
 #[test]
