@@ -6,12 +6,14 @@ use std::thread;
 use std::time::{Duration, Instant};
 
 use bytes::Bytes;
-use kafka_protocol::messages::{MetadataRequest, ProduceRequest};
+use kafka_protocol::messages::list_offsets_request::{ListOffsetsPartition, ListOffsetsTopic};
+use kafka_protocol::messages::{ListOffsetsRequest, MetadataRequest, ProduceRequest};
 use ottla_storage::batch::{
     BatchBuilder, BatchOptions, Codec, CompressionType, TimestampType, ValidationRules, WorkBudget, validate,
 };
 
 use crate::node::Node;
+use crate::quotas;
 use crate::records::{create_topic, produce_request};
 
 const VERSION: i16 = 9;
@@ -20,6 +22,8 @@ const LONG: Duration = Duration::from_millis(100);
 /// Time to wait until the broker has received the bomb.
 const ARRIVED: Duration = Duration::from_millis(20);
 const VALUE_BYTES: usize = 100_000;
+/// No machine decompresses these 100 MB within the quota of [`set_request_quota`].
+const RECORDS_ABOVE_QUOTA: usize = 1000;
 /// Number of requests that another client sends in sequence while the bomb is validated.
 const QUESTIONS: usize = 3;
 /// Size of the pool for blocking tasks. A broker has hundreds of these threads; a smaller pool can be filled with fewer
@@ -48,6 +52,66 @@ fn many_decompression_bombs_do_not_use_all_threads() {
     let request = produce_request(&topic, VERSION, 1, long_bomb());
     let is_beside = (0..ATTEMPTS).any(|_| get_responses_beside(&node, &request));
     assert!(is_beside, "nobody was answered before threads were free again");
+}
+
+/// There are more clients than CPU permits, so most of the bombs wait for one and are validated in another task.
+#[test]
+fn decompression_counts_towards_the_request_quota() {
+    let node = Node::start();
+    let topic = create_topic(&mut node.client(), "bombs");
+    set_request_quota(&node);
+    let request = produce_request(&topic, VERSION, 1, bomb(RECORDS_ABOVE_QUOTA));
+    let count = thread::available_parallelism().unwrap().get() + 4;
+    let mut bombers: Vec<_> = (0..count).map(|_| node.client()).collect();
+    let mut sent = Vec::new();
+    for (index, bomber) in bombers.iter_mut().enumerate() {
+        bomber.client_id = format!("bomber-{index}").leak();
+        sent.push(bomber.send(VERSION, &request));
+    }
+    for (bomber, sent) in bombers.iter_mut().zip(sent) {
+        let response = bomber.receive::<ProduceRequest>(VERSION, sent);
+        assert_eq!(response.responses[0].partition_responses[0].error_code, 0);
+        assert!(
+            response.throttle_time_ms > 0,
+            "{} is not throttled",
+            bomber.client_id
+        );
+    }
+}
+
+#[test]
+fn a_lookup_by_timestamp_counts_towards_the_request_quota() {
+    let node = Node::start_with(&[("log.retention.ms", "-1")]);
+    let mut client = node.client();
+    let topic = create_topic(&mut client, "bombs");
+    client.call(
+        VERSION,
+        &produce_request(&topic, VERSION, 1, bomb(RECORDS_ABOVE_QUOTA)),
+    );
+    set_request_quota(&node);
+    let last = RECORDS_ABOVE_QUOTA as i64 - 1;
+    let wanted = ListOffsetsTopic::default()
+        .with_name(topic.name)
+        .with_partitions(vec![ListOffsetsPartition::default().with_timestamp(last)]);
+    let response = client.call(
+        5,
+        &ListOffsetsRequest::default()
+            .with_replica_id((-1).into())
+            .with_topics(vec![wanted]),
+    );
+    assert_eq!(response.topics[0].partitions[0].offset, last);
+    assert!(response.throttle_time_ms > 0);
+}
+
+/// Permits each client id 2 ms in 10 s.
+fn set_request_quota(node: &Node) {
+    let code = quotas::set(
+        &mut node.client(),
+        &[("client-id", None)],
+        "request_percentage",
+        Some(0.02),
+    );
+    assert_eq!(code, 0);
 }
 
 /// Returns whether other requests are answered while more bombs are being validated than the pool has threads.
@@ -117,8 +181,8 @@ fn bomb(records: usize) -> Bytes {
         codec: Codec::Gzip,
         ..BatchOptions::default()
     });
-    for _ in 0..records {
-        builder.append(0, None, Some(&[0; VALUE_BYTES]), &[]);
+    for timestamp in 0..records {
+        builder.append(timestamp as i64, None, Some(&[0; VALUE_BYTES]), &[]);
     }
     builder.build()
 }

@@ -4,7 +4,7 @@ use kafka_protocol::messages::metadata_request::MetadataRequestTopic;
 use kafka_protocol::messages::offset_fetch_request::OffsetFetchRequestTopic;
 use kafka_protocol::messages::{
     ApiVersionsRequest, DeleteGroupsRequest, GroupId, HeartbeatRequest, MetadataRequest, OffsetFetchRequest,
-    SaslAuthenticateRequest,
+    SaslAuthenticateRequest, WriteTxnMarkersRequest,
 };
 use kafka_protocol::protocol::StrBytes;
 use ottla_base::Uuid;
@@ -56,6 +56,20 @@ fn the_coordinator_reports_the_lag_of_partitions_on_other_brokers() {
     until("another broker reports the offline partition", || {
         metrics(&first).get(leader) == Some(&-1.0)
     });
+}
+
+#[test]
+fn the_requests_of_nodes_count_as_exempt_time() {
+    let node = Node::start_with(&[HERE, ("quota.window.size.seconds", "60")]);
+    let mut client = node.client();
+    assert_eq!(
+        quotas::set(&mut client, &[("user", None)], "request_percentage", Some(100.0)),
+        0
+    );
+    let exempt_time = || metrics(&node)["kafka_server_request_exempt_request_time"];
+    assert_eq!(exempt_time(), 0.0);
+    client.call(1, &WriteTxnMarkersRequest::default());
+    assert!(exempt_time() > 0.0);
 }
 
 #[test]

@@ -15,6 +15,7 @@ const WAIT_PER_TURN: u32 = 4;
 thread_local! {
     /// `None` outside of background work.
     static TURN_END: Cell<Option<Instant>> = const { Cell::new(None) };
+    static YIELDED: Cell<Duration> = const { Cell::new(Duration::ZERO) };
 }
 
 /// Runs `work` as background work on this thread, which must not be one that serves connections.
@@ -43,11 +44,18 @@ pub fn yield_if_due() {
     }
 }
 
+/// Runs `work`, and also returns the time for which it has yielded the core.
+pub fn measure_yields<T>(work: impl FnOnce() -> T) -> (T, Duration) {
+    let before = YIELDED.get();
+    (work(), YIELDED.get() - before)
+}
+
 fn yield_after(turn_end: Instant) {
     let before = Instant::now();
     if before >= turn_end {
         std::thread::yield_now();
         let after = Instant::now();
+        YIELDED.set(YIELDED.get() + (after - before));
         TURN_END.set(Some(after + turn_after(after - before)));
     }
 }
@@ -59,6 +67,15 @@ fn turn_after(wait: Duration) -> Duration {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn only_the_yields_of_the_measured_work_count() {
+        let started = Instant::now();
+        let yield_often = || (0..1000).for_each(|_| yield_after(started));
+        let ((), yielded) = measure_yields(|| run(yield_often));
+        assert!(yielded > Duration::ZERO && yielded <= started.elapsed());
+        assert_eq!(measure_yields(yield_if_due).1, Duration::ZERO);
+    }
 
     #[test]
     fn turns_grow_with_the_wait() {

@@ -27,6 +27,8 @@ use tokio::sync::{Semaphore, SemaphorePermit};
 use tokio::task::JoinSet;
 use tokio::time::timeout;
 
+use crate::Ctx;
+
 /// Maximum decompressed size for validating the batches of a request inline. This takes about a quarter of a
 /// millisecond, and a thread switch costs about 40 microseconds.
 const QUICK_BYTES: usize = 256 << 10;
@@ -92,13 +94,8 @@ impl CpuPermits {
         }
     }
 
-    /// Runs `work` when a permit is available. Returns `None` if it panics.
-    pub async fn run<T: Send + 'static>(&self, work: impl FnOnce() -> T + Send + 'static) -> Option<T> {
-        self.run_in(Pool::General, work).await
-    }
-
-    /// Like [`Self::run`], with a permit of `pool`.
-    pub(crate) async fn run_in<T: Send + 'static>(
+    /// Runs `work` when a permit of `pool` is available. Returns `None` if it panics.
+    async fn run_in<T: Send + 'static>(
         &self,
         pool: Pool,
         work: impl FnOnce() -> T + Send + 'static,
@@ -121,7 +118,7 @@ impl CpuPermits {
 
     /// Runs work that is usually short on this thread, step by step. If it takes long and a permit is available, the other
     /// tasks of the thread continue on another one. Returns false if the caller must pass the remaining steps to
-    /// [`Self::run`].
+    /// [`Ctx::run_with_permit`].
     pub(crate) fn try_run_steps<'a>(
         &'a self,
         mut step: impl FnMut(&mut WorkBudget<&'a Self>) -> Step,
@@ -166,6 +163,20 @@ impl CpuPermits {
             }
         }
         None
+    }
+}
+
+impl Ctx {
+    /// Runs `work` in another task when a permit of `pool` is available. Its time counts towards the request quota of the
+    /// client. Returns `None` if it panics.
+    pub(crate) async fn run_with_permit<T: Send + 'static>(
+        &self,
+        pool: Pool,
+        work: impl FnOnce(&Self) -> T + Send + 'static,
+    ) -> Option<T> {
+        let ctx = self.clone();
+        let timed = move || ctx.run_timed(|| work(&ctx));
+        self.node.cpu_permits.run_in(pool, timed).await
     }
 }
 

@@ -231,10 +231,9 @@ fn handle_blocking(row: &'static Row, handler: Handler, ctx: &Ctx, body: Bytes) 
         Class::Peer if ctx.connection.listener.is_controller => Pool::Control,
         _ => Pool::General,
     };
-    let (node, ctx) = (ctx.node.clone(), ctx.clone());
+    let ctx = ctx.clone();
     MaybeReady::exclusive(async move {
-        let work = move || ctx.run_timed(|| handler(&ctx, body));
-        match node.cpu_permits.run_in(pool, work).await {
+        match ctx.run_with_permit(pool, move |ctx| handler(ctx, body)).await {
             // The controller's response to an admin request can be very large, so the response is also processed
             // without blocking other tasks.
             Some(MaybeReady::Later { future, .. }) if pool == Pool::Admin => poll_blocking(future).await,

@@ -14,6 +14,7 @@ use ottla_wire::repair::{
 };
 
 use crate::authorizer::{Operation, Resource};
+use crate::cpu_permits::Pool;
 use crate::data::describe_log_dirs::described_path;
 use crate::{Ctx, MaybeReady, Response};
 
@@ -31,12 +32,11 @@ pub(crate) fn handle(ctx: Ctx, body: &[u8]) -> MaybeReady<Response> {
         Err(error) => return MaybeReady::Now(respond(&ctx, error, &Status::default())),
     };
     MaybeReady::exclusive(async move {
-        let node = ctx.node.clone();
-        let work = move || match action.map_or(Ok(()), |action| perform(&ctx, action)) {
-            Ok(()) => respond(&ctx, ErrorCode::None, &status(&ctx, is_node)),
-            Err(error) => respond(&ctx, error, &Status::default()),
+        let work = move |ctx: &Ctx| match action.map_or(Ok(()), |action| perform(ctx, action)) {
+            Ok(()) => respond(ctx, ErrorCode::None, &status(ctx, is_node)),
+            Err(error) => respond(ctx, error, &Status::default()),
         };
-        let response = node.cpu_permits.run(work).await;
+        let response = ctx.run_with_permit(Pool::General, work).await;
         response.unwrap_or_else(|| Response::close("request handler was cancelled"))
     })
 }

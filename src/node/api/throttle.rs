@@ -4,9 +4,9 @@
 //!
 //! In Kafka, `request_percentage` is a share of the time of its network and request threads. Ottla has no such
 //! dedicated threads: any free thread runs a request, in one go or in pieces between waits. The recorded time is the
-//! thread time from parsing the request to the encoded response. Waits (for disks, replicas, or the controller and
-//! coordinator threads) do not count, as in Kafka. Writing to the socket does not count either, unlike in Kafka,
-//! because the responses to several requests are sent together.
+//! thread time from parsing the request to the encoded response. Waits for replicas, for the controller and coordinator
+//! threads, or for a core that the request has yielded do not count. Unlike in Kafka, neither do most waits for disks, nor
+//! writing to the socket, because the responses to several requests are sent together.
 
 use std::future::poll_fn;
 use std::sync::Arc;
@@ -14,6 +14,7 @@ use std::time::{Duration, Instant};
 
 use futures::FutureExt;
 use ottla_base::ErrorCode;
+use ottla_base::background::measure_yields;
 use ottla_metadata::Problem;
 use ottla_quota::{Client, Measured};
 use ottla_wire::Next;
@@ -57,10 +58,10 @@ impl Usage {
     /// Runs a part of the request and records its thread time.
     fn run_timed<R>(&self, work: impl FnOnce() -> R) -> R {
         self.stopwatch.lock().running_since = Some(Instant::now());
-        let result = work();
+        let (result, yielded) = measure_yields(work);
         let mut stopwatch = self.stopwatch.lock();
         if let Some(since) = stopwatch.running_since.take() {
-            stopwatch.counted += since.elapsed();
+            stopwatch.counted += since.elapsed().saturating_sub(yielded);
         }
         result
     }
@@ -172,8 +173,8 @@ impl Ctx {
             return work();
         };
         let started = Instant::now();
-        let result = work();
-        usage.stopwatch.lock().counted += started.elapsed();
+        let (result, yielded) = measure_yields(work);
+        usage.stopwatch.lock().counted += started.elapsed().saturating_sub(yielded);
         result
     }
 

@@ -14,6 +14,7 @@ use ottla_wire::activity::{decode_query, encode_response};
 
 use super::{collect_counters, collect_rebalances};
 use crate::authorizer::{Operation, Resource};
+use crate::cpu_permits::Pool;
 use crate::hidden_topics::mask_names;
 use crate::{Ctx, MaybeReady, Node, Response, table};
 
@@ -30,22 +31,21 @@ pub(crate) fn handle(ctx: Ctx, body: &[u8]) -> MaybeReady<Response> {
         return MaybeReady::Now(respond(&ctx, ErrorCode::InvalidRequest, Report::default()));
     };
     MaybeReady::exclusive(async move {
-        let node = ctx.node.clone();
         if query.rebalances {
-            collect_rebalances(&node).await;
+            collect_rebalances(&ctx.node).await;
         }
-        let work = move || {
+        let work = move |ctx: &Ctx| {
             let mut report = report(&ctx.node, &query);
             if !is_node {
-                retain_visible(&ctx, &mut report);
+                retain_visible(ctx, &mut report);
             }
             // In the other order, the remaining applications would reveal the users of a hidden topic.
             if let Some(topic) = &query.topic {
                 report.retain_topic(topic);
             }
-            respond(&ctx, ErrorCode::None, report)
+            respond(ctx, ErrorCode::None, report)
         };
-        let response = node.cpu_permits.run(work).await;
+        let response = ctx.run_with_permit(Pool::General, work).await;
         response.unwrap_or_else(|| Response::close("request handler was cancelled"))
     })
 }

@@ -218,9 +218,11 @@ impl Lookup {
             return found;
         }
         let looked_up = partition.clone();
-        let found = partition
-            .cold_read(move |_| self.find(&looked_up, &wanted, Blocking::Allowed))
-            .await;
+        let find = move |_: &Log| {
+            self.ctx
+                .run_timed(|| self.find(&looked_up, &wanted, Blocking::Allowed))
+        };
+        let found = partition.cold_read(find).await;
         found.flatten().unwrap_or(Err(ErrorCode::UnknownServerError))
     }
 

@@ -26,7 +26,7 @@ use smallvec::SmallVec;
 use super::partition_lookup;
 use super::produce_partition::{BatchSummary, Failure, PendingBatch, ProducePartition, State};
 use crate::authorizer::{Operation, Resource};
-use crate::cpu_permits::Step;
+use crate::cpu_permits::{Pool, Step};
 use crate::event_counts::InvalidRecords;
 use crate::txn::verification::{LocalCheck, Support, Target, Verification, Verified};
 use crate::{Ctx, MaybeReady, Response};
@@ -230,7 +230,7 @@ impl Produce {
         let ctx = ctx.clone();
         MaybeReady::exclusive(async move {
             let now_ms = ctx.now_ms();
-            let appended = ctx.node.cpu_permits.run(move || {
+            let appended = ctx.run_with_permit(Pool::General, move |_| {
                 while self.append_next(&mut WorkBudget::unlimited(), now_ms) == Step::More {}
                 self
             });

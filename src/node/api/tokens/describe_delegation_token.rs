@@ -14,6 +14,7 @@ use ottla_security::tokens::TokenKey;
 use super::{check_requester, parts, principal};
 use crate::authorizer::{Operation, Resource};
 use crate::conversions::text;
+use crate::cpu_permits::Pool;
 use crate::{Ctx, MaybeReady};
 
 pub fn handle(
@@ -39,13 +40,12 @@ pub fn handle(
     let ctx = ctx.clone();
     // Runs on a blocking thread, because the secret of each token must be computed.
     MaybeReady::later(async move {
-        let node = ctx.node.clone();
-        let described = node.cpu_permits.run(move || {
+        let described = ctx.run_with_permit(Pool::General, move |ctx| {
             let image = ctx.image();
             let tokens = image.delegation_tokens.values();
             tokens
-                .filter(|token| is_shown(&ctx, owners.as_ref(), token))
-                .map(|token| describe(&ctx, &key, token))
+                .filter(|token| is_shown(ctx, owners.as_ref(), token))
+                .map(|token| describe(ctx, &key, token))
                 .collect()
         });
         match described.await {

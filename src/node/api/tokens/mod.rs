@@ -19,6 +19,7 @@ use ottla_wire::PeerRequest;
 use ottla_wire::service::ConnectionInfo;
 
 use super::conversions::text;
+use super::cpu_permits::Pool;
 use super::{Ctx, MaybeReady, forwarding, sasl};
 
 /// Expiry time in error responses of the broker. Error responses of the controller contain 0.
@@ -76,14 +77,15 @@ where
 async fn change(ctx: &Ctx, secret: Bytes, period_ms: i64, change: Change) -> Result<i64, ErrorCode> {
     let key = ctx.node.logins.token_key.clone();
     let key = key.ok_or(ErrorCode::DelegationTokenAuthDisabled)?;
-    let image = ctx.image();
-    let find = move || {
+    let find = move |ctx: &Ctx| {
+        let image = ctx.image();
         let mut ids = image.delegation_tokens.keys();
         ids.find(|id| key.is_secret_of(id, &secret)).cloned()
     };
+    let token_id = ctx.run_with_permit(Pool::General, find).await.flatten();
     let token_change = TokenChange {
         // An unknown secret results in an empty id, for which the controller reports an unknown token.
-        token_id: ctx.node.cpu_permits.run(find).await.flatten().unwrap_or_default(),
+        token_id: token_id.unwrap_or_default(),
         principal: ctx.connection.principal.to_string(),
         period_ms,
     };

@@ -88,12 +88,9 @@ fn respond(ctx: &Ctx, mut request: MetadataRequest) -> MaybeReady<Response<Encod
     if !is_large {
         return MaybeReady::Now(build(ctx));
     }
-    let (node, ctx) = (ctx.node.clone(), ctx.clone());
+    let ctx = ctx.clone();
     MaybeReady::later(async move {
-        let built = node
-            .cpu_permits
-            .run_in(Pool::Metadata, move || ctx.run_timed(|| build(&ctx)))
-            .await;
+        let built = ctx.run_with_permit(Pool::Metadata, build).await;
         built.unwrap_or_else(|| Response::close("request handler was cancelled"))
     })
 }

@@ -17,6 +17,7 @@ use tracing::info;
 
 use crate::authorizer::{Operation, Resource};
 use crate::conversions::text;
+use crate::cpu_permits::Pool;
 use crate::{Ctx, MaybeReady};
 
 /// Time limit for matching the pattern. An ordinary pattern takes a few milliseconds for 10,000 ids.
@@ -67,11 +68,11 @@ pub fn handle(ctx: &Ctx, request: ListTransactionsRequest) -> MaybeReady<ListTra
         };
         // Clients choose both the ids and the pattern, so matching may take seconds. It therefore has a time limit and
         // needs a CPU permit.
-        let work = move || {
+        let work = move |_: &Ctx| {
             let deadline = Instant::now() + MATCHING_TIME_MAX;
             matching(&pattern, listed, || Instant::now() < deadline)
         };
-        match ctx.node.cpu_permits.run(work).await.flatten() {
+        match ctx.run_with_permit(Pool::General, work).await.flatten() {
             Some(listed) => response.with_transaction_states(listed),
             None => {
                 info!("refused ListTransactions: its TransactionalIdPattern takes too long");
