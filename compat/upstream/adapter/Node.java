@@ -31,6 +31,7 @@ import scala.Option;
 /** An Ottla process with the configuration and the directories that a test harness has prepared for a Java node. */
 final class Node {
     private static final long WAIT_MAX_MS = 60_000;
+    private static final long LEADER_DISCOVERY_MAX_MS = 2_000;
     private static final List<String> JAVA_PROPERTIES = List.of(
         "java.security.auth.login.config", "java.security.krb5.conf", "org.apache.kafka.sasl.oauthbearer.allowed.urls");
     private static final Pattern REFUSED_PLUGIN = Pattern.compile("(support|data of) the class \\S+|unsupported assignor \\S+");
@@ -93,6 +94,13 @@ final class Node {
             BrokerRegistration registration = metadata.image().cluster().broker(id);
             return registration != null && !registration.fenced() && registration.epoch() >= epochMin;
         });
+        // Tests rely on the seconds that a Java broker needs to start, in which all controllers find the quorum leader.
+        long deadlineMs = System.currentTimeMillis() + LEADER_DISCOVERY_MAX_MS;
+        for (Node other : CurrentTest.nodes()) {
+            while (other.isController && other.isAlive() && other.metadata.appliedOffset().orElse(-1) < 0 && System.currentTimeMillis() < deadlineMs) {
+                Utils.sleep(40);
+            }
+        }
     }
 
     /** A process cannot stop one of its roles, so a combined node restarts as a controller. */
