@@ -112,10 +112,12 @@ class Worker(threading.Thread):
 def run_tests(tests, jvm_count, peer, out):
     """Yields (name, runs) for each test. A test is reported again if the teardown of its class fails."""
     batches, results = queue.SimpleQueue(), queue.SimpleQueue()
-    for _, group in groupby(tests, lambda test: test.class_name):
+    for class_name, group in groupby(tests, lambda test: test.class_name):
         of_class = list(group)
-        for start in range(0, len(of_class), BATCH_TESTS):
-            batches.put(of_class[start:start + BATCH_TESTS])
+        # ConnectorRestartApiIntegrationTest keeps its stopped clusters in a static field, so a second batch in the same JVM would fail.
+        size = len(of_class) if class_name.endswith(".ConnectorRestartApiIntegrationTest") else BATCH_TESTS
+        for start in range(0, len(of_class), size):
+            batches.put(of_class[start:start + size])
     workers = [Worker(batches, results, lambda release: Jvm(release, peer, out)) for _ in range(jvm_count)]
     try:
         for worker in workers:

@@ -2,6 +2,7 @@ package upstream;
 
 import java.io.File;
 import java.io.IOException;
+import java.io.UncheckedIOException;
 import java.nio.ByteBuffer;
 import java.nio.file.Files;
 import java.util.ArrayList;
@@ -50,7 +51,10 @@ final class NodeMetadata {
         List<RecordBatch> applied = batches.stream().filter(batch -> batch.lastOffset() <= appliedOffset).toList();
         if (!applied.isEmpty()) {
             MetadataDelta delta = new MetadataDelta.Builder().setImage(image).build();
-            applied.stream().filter(batch -> !batch.isControlBatch()).forEach(batch -> replay(batch, delta));
+            if (applied.get(0).baseOffset() > image.offset() + 1) {
+                replaySnapshot(applied.get(0).baseOffset(), delta);
+            }
+            applied.forEach(batch -> replay(batch, delta));
             cache.setImage(delta.apply(new MetadataProvenance(applied.get(applied.size() - 1).lastOffset(), 0, 0, true)));
         }
         return cache;
@@ -80,7 +84,26 @@ final class NodeMetadata {
         node.await("its metadata log", () -> appliedOffset().orElse(-1) >= endOffset - 1);
     }
 
+    /** The log of a node that has fetched a snapshot starts at the end offset of that snapshot. */
+    private void replaySnapshot(long endOffset, MetadataDelta delta) {
+        File snapshot = LogView.files(logDir(), "0*" + endOffset + "-\\d+\\.checkpoint").findFirst()
+            .orElseThrow(() -> new IllegalStateException("Node " + node.id + " has no snapshot at offset " + endOffset));
+        try {
+            batches(snapshot).forEach(batch -> replay(batch, delta));
+        } catch (IOException error) {
+            throw new UncheckedIOException(error);
+        }
+        delta.finishSnapshot();
+    }
+
+    private static Iterable<? extends RecordBatch> batches(File file) throws IOException {
+        return MemoryRecords.readableRecords(ByteBuffer.wrap(Files.readAllBytes(file.toPath()))).batches();
+    }
+
     private static void replay(RecordBatch batch, MetadataDelta delta) {
+        if (batch.isControlBatch()) {
+            return;
+        }
         for (var record : batch) {
             ApiMessage message = MetadataRecordSerde.INSTANCE.read(new ByteBufferAccessor(record.value()), record.valueSize()).message();
             if (!(message instanceof BeginTransactionRecord || message instanceof EndTransactionRecord)) {
@@ -93,7 +116,7 @@ final class NodeMetadata {
         List<RecordBatch> batches = new ArrayList<>();
         try {
             for (File segment : LogView.segmentFiles(logDir())) {
-                MemoryRecords.readableRecords(ByteBuffer.wrap(Files.readAllBytes(segment.toPath()))).batches().forEach(batches::add);
+                batches(segment).forEach(batches::add);
             }
         } catch (IOException | CorruptRecordException concurrentWrite) {
             // The next call reads the rest.
