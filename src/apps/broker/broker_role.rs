@@ -61,7 +61,7 @@ impl Joining {
         self.identity.previous_broker_epoch = lifecycle.epoch();
         tokio::select! {
             known = &mut self.is_known => known.map_err(io::Error::other)?,
-            // If a later registration is applied in the same batch, no image contains that of this process.
+            // If one metadata update contains this registration and its replacement, `is_known` is never signalled.
             () = lifecycle.replaced() => return Err(BrokerError::Replaced(self.identity.broker_id)),
         }
         warn_about_lower_min_isr(node);

@@ -23,27 +23,27 @@ pub(super) struct Session {
     shutdown_offset: Option<i64>,
     /// The broker has refused a connection since its last heartbeat.
     pub(super) is_suspected: bool,
-    pub(super) contact: Contact,
+    pub(super) last_event: SessionEvent,
 }
 
-/// The event that has last started or renewed a session.
+/// An event that starts or renews a broker session.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Contact {
+pub(super) enum SessionEvent {
     /// This controller was elected while the broker was unfenced.
     Election,
-    /// A new incarnation of the broker has registered.
+    /// The broker has registered, but has not sent a heartbeat to this controller.
     Registration,
     Heartbeat,
 }
 
 impl Session {
-    pub(super) fn new(contact: Contact, now_ms: i64) -> Self {
+    pub(super) fn new(last_event: SessionEvent, now_ms: i64) -> Self {
         Self {
             last_contact_ms: now_ms,
             metadata_offset: -1,
             shutdown_offset: None,
             is_suspected: false,
-            contact,
+            last_event,
         }
     }
 
@@ -111,7 +111,7 @@ impl Controller {
         let session = self
             .sessions
             .entry(broker.id)
-            .or_insert_with(|| Session::new(Contact::Heartbeat, now_ms));
+            .or_insert_with(|| Session::new(SessionEvent::Heartbeat, now_ms));
         if before == State::ControlledShutdown {
             // The records that elect other leaders for the partitions of this broker are not after this offset.
             session.shutdown_offset.get_or_insert(image.offset);
@@ -139,7 +139,7 @@ impl Controller {
             self.sessions.remove(&broker.id);
         } else if let Some(session) = self.sessions.get_mut(&broker.id) {
             session.last_contact_ms = now_ms;
-            session.contact = Contact::Heartbeat;
+            session.last_event = SessionEvent::Heartbeat;
             session.metadata_offset = request.current_metadata_offset;
         }
         let response = HeartbeatResponse {
@@ -175,7 +175,7 @@ impl Controller {
     /// controller hangs, a broker finds this one only after a request has timed out (decision 40).
     fn fencing_timeout_ms(&self, session: &Session) -> i64 {
         let timeout_ms = i64::from(self.config.get(keys::BROKER_SESSION_TIMEOUT_MS));
-        if session.contact != Contact::Election {
+        if session.last_event != SessionEvent::Election {
             return timeout_ms;
         }
         timeout_ms.max(

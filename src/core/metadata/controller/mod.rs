@@ -170,16 +170,12 @@ impl Controller {
     /// Starts a session for each unfenced broker. A new active controller has not received heartbeats yet, so each
     /// broker gets a full session timeout.
     pub fn activate(&mut self, image: &Image, now_ms: i64) {
+        let session = brokers::Session::new(brokers::SessionEvent::Election, now_ms);
         self.sessions = image
             .brokers
             .values()
             .filter(|broker| !broker.fenced)
-            .map(|broker| {
-                (
-                    broker.id,
-                    brokers::Session::new(brokers::Contact::Election, now_ms),
-                )
-            })
+            .map(|broker| (broker.id, session.clone()))
             .collect();
         self.displaced = maintenance::nodes(image).map(|id| (id, 0)).collect();
         self.reports = Arc::new(ReplicaReports::pending(image));

@@ -4,7 +4,7 @@ use ottla_base::{ErrorCode, Uuid};
 use ottla_config::balancer::{Directive, PREFIX};
 use ottla_config::{Settings as _, keys};
 
-use super::brokers::{Contact, Session};
+use super::brokers::{Session, SessionEvent};
 use super::configs::config_record;
 use super::decommissioned::resume_decommission;
 use super::{Controller, Outcome, Problem};
@@ -42,10 +42,12 @@ impl Controller {
         self.refuse_second_incarnation(existing.map(|b| &**b), request, now_ms)?;
         check_features(image, request)?;
         check_directories(image, request)?;
+        let is_same_incarnation =
+            existing.is_some_and(|broker| broker.incarnation_id == request.incarnation_id);
         let mut records = Vec::new();
         let mut broker_epoch = None;
         if let Some(broker) = existing {
-            if broker.incarnation_id == request.incarnation_id {
+            if is_same_incarnation {
                 broker_epoch = Some(broker.epoch);
             } else {
                 // A new process has replaced the old one. Unless the old process shut down cleanly, its unflushed
@@ -60,7 +62,7 @@ impl Controller {
         }
         let broker_epoch = broker_epoch.unwrap_or(image.offset + 1 + records.len() as i64);
         let mut record = registration_record(image, request, broker_epoch);
-        if let Some(broker) = existing.filter(|b| b.incarnation_id == request.incarnation_id) {
+        if let Some(broker) = existing.filter(|_| is_same_incarnation) {
             record.fenced = broker.fenced;
             record.in_controlled_shutdown = broker.in_controlled_shutdown;
             record.cordoned_log_dirs.clone_from(&broker.cordoned_directories);
@@ -73,8 +75,8 @@ impl Controller {
         }
         records.push(record.into());
         records.extend(resume_decommission(image, request));
-        if existing.is_none_or(|broker| broker.incarnation_id != request.incarnation_id) {
-            let session = Session::new(Contact::Registration, now_ms);
+        if !is_same_incarnation || !self.sessions.contains_key(&request.broker_id) {
+            let session = Session::new(SessionEvent::Registration, now_ms);
             self.sessions.insert(request.broker_id, session);
         }
         Ok(Outcome {
@@ -128,13 +130,13 @@ impl Controller {
             .sessions
             .get(&broker.id)
             .filter(|session| session.is_valid(now_ms, timeout_ms));
-        let is_alive = session.is_some_and(|session| match session.contact {
-            Contact::Heartbeat => true,
+        let is_alive = session.is_some_and(|session| match session.last_event {
+            SessionEvent::Heartbeat => true,
             // As in Kafka, a registration can be replaced until its first heartbeat.
-            Contact::Registration => false,
+            SessionEvent::Registration => false,
             // If the broker runs in this process, its previous process has ended, because this one holds the lock of the log
             // directories.
-            Contact::Election => Some(broker.id) != self.local_broker(),
+            SessionEvent::Election => Some(broker.id) != self.local_broker(),
         });
         if !is_alive || broker.in_controlled_shutdown || self.is_suspected(broker.id) {
             return Ok(());
@@ -276,6 +278,19 @@ mod tests {
         harness.now_ms += 9_000;
         harness.register(Uuid::from_u128(1001), -1).unwrap();
         harness.join(Uuid::from_u128(1002), -1);
+    }
+
+    /// Without a session, the balancer could unregister a drained broker that is starting.
+    #[test]
+    fn a_registration_that_is_retried_after_a_failover_starts_a_session() {
+        let mut harness = TestController::started();
+        harness.now_ms += 9_000;
+        harness.register(Uuid::from_u128(1001), -1).unwrap();
+        let image = harness.image();
+        harness.controller.activate(&image, harness.now_ms);
+        assert!(harness.controller.sessions.is_empty());
+        harness.register(Uuid::from_u128(1001), -1).unwrap();
+        assert!(harness.controller.sessions.contains_key(&1));
     }
 
     #[test]
