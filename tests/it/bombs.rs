@@ -54,7 +54,7 @@ fn many_decompression_bombs_do_not_use_all_threads() {
     assert!(is_beside, "nobody was answered before threads were free again");
 }
 
-/// There are more clients than CPU permits, so most of the bombs wait for one and are validated in another task.
+/// There are more clients than CPU permits, so some bombs wait for one and are validated in another task.
 #[test]
 fn decompression_counts_towards_the_request_quota() {
     let node = Node::start();
@@ -103,7 +103,7 @@ fn a_lookup_by_timestamp_counts_towards_the_request_quota() {
     assert!(response.throttle_time_ms > 0);
 }
 
-/// Permits each client id 2 ms in 10 s.
+/// Limits each client id to 2 ms of request time in 10 s.
 fn set_request_quota(node: &Node) {
     let code = quotas::set(
         &mut node.client(),

@@ -94,7 +94,7 @@ final class Node {
             BrokerRegistration registration = metadata.image().cluster().broker(id);
             return registration != null && !registration.fenced() && registration.epoch() >= epochMin;
         });
-        // Tests rely on the seconds that a Java broker needs to start, in which all controllers find the quorum leader.
+        // A Java broker starts so slowly that all controllers have found the quorum leader by then. Tests rely on this.
         long deadlineMs = System.currentTimeMillis() + LEADER_DISCOVERY_MAX_MS;
         for (Node other : CurrentTest.nodes()) {
             while (other.isController && other.isAlive() && other.metadata.appliedOffset().orElse(-1) < 0 && System.currentTimeMillis() < deadlineMs) {

@@ -15,6 +15,7 @@ const WAIT_PER_TURN: u32 = 4;
 thread_local! {
     /// `None` outside of background work.
     static TURN_END: Cell<Option<Instant>> = const { Cell::new(None) };
+    /// Total time for which this thread has yielded its core.
     static YIELDED: Cell<Duration> = const { Cell::new(Duration::ZERO) };
 }
 

@@ -5,8 +5,8 @@
 //! In Kafka, `request_percentage` is a share of the time of its network and request threads. Ottla has no such
 //! dedicated threads: any free thread runs a request, in one go or in pieces between waits. The recorded time is the
 //! thread time from parsing the request to the encoded response. Waits for replicas, for the controller and coordinator
-//! threads, or for a core that the request has yielded do not count. Unlike in Kafka, neither do most waits for disks, nor
-//! writing to the socket, because the responses to several requests are sent together.
+//! threads, or for a core that the request has yielded do not count. Unlike in Kafka, most disk waits and socket writes do
+//! not count either. One socket write can contain the responses to several requests.
 
 use std::future::poll_fn;
 use std::sync::Arc;
