@@ -189,7 +189,7 @@ impl UnrecoveredLog {
         known
             .cleaned_to
             .inspect(|offset| log.restore_cleaned_offset(*offset));
-        log.load_producers(snapshots, now_ms)?;
+        log.load_producers(snapshots)?;
         if has_invalid_epochs || !log.has_cached_epoch(end_offset - 1)? {
             log.rebuild_epochs()?;
         }

@@ -172,14 +172,14 @@ impl Log {
     }
 
     /// Loads the producer state at the log end.
-    pub(super) fn load_producers(&self, mut snapshots: BTreeSet<i64>, now_ms: i64) -> Result<()> {
+    ///
+    /// No producer expires here. Expiry uses the timestamps of the records, so a producer that writes old timestamps may
+    /// be about to retry a batch.
+    pub(super) fn load_producers(&self, mut snapshots: BTreeSet<i64>) -> Result<()> {
         let mut writer = self.lock_writer();
         let end = self.log_end_offset();
         remove_stray_snapshots(&self.dir, &mut snapshots, &self.segments.load(), end)?;
-        self.build_producers(&mut writer, &mut snapshots, end)?;
-        let expiration_ms = self.config.load().producer_id_expiration_ms;
-        writer.producers.expire(now_ms, expiration_ms);
-        Ok(())
+        self.build_producers(&mut writer, &mut snapshots, end)
     }
 
     /// Rebuilds the producer state for the log end `offset`.
