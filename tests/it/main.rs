@@ -24,6 +24,7 @@ mod full_disk;
 mod groups;
 mod history;
 mod hostile;
+mod idempotence;
 mod invalid_records;
 mod librdkafka;
 mod links;

@@ -142,7 +142,7 @@ pub fn values(partition: &PartitionData) -> Vec<String> {
         .collect()
 }
 
-fn end_offset(client: &mut Client, topic: &Topic, version: i16) -> i64 {
+pub fn end_offset(client: &mut Client, topic: &Topic, version: i16) -> i64 {
     let response = client.call(version, &end_offset_request(topic));
     response.topics[0].partitions[0].offset
 }

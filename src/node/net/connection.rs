@@ -114,6 +114,7 @@ pub async fn serve<T: Transport>(
         frame_started: None,
         write_stalled: None,
         muted_until: None,
+        is_muted_until_written: false,
         loading: None,
     };
     match connection.run(stop).await {
@@ -153,6 +154,8 @@ struct Connection<T> {
     /// When the socket stopped accepting data while responses were waiting.
     write_stalled: Option<Instant>,
     muted_until: Option<Instant>,
+    /// No request starts until the socket has accepted all queued responses.
+    is_muted_until_written: bool,
     /// Task that loads the next file range to send into the page cache.
     loading: Option<BlockingTask<io::Result<Option<Bytes>>>>,
 }
@@ -243,6 +246,7 @@ impl<T: Transport> Connection<T> {
     /// Returns whether another request may be started now.
     fn may_start(&self) -> bool {
         !matches!(self.admission, Admission::Closing(_))
+            && !self.is_muted_until_written
             && self.muted_until.is_none_or(|until| Instant::now() >= until)
             && self.in_flight.len() < self.limits.in_flight_max
             && self.in_flight.request_bytes() < self.limits.in_flight_bytes_max
@@ -302,9 +306,16 @@ impl<T: Transport> Connection<T> {
             match self.service.call(&self.info, frame) {
                 MaybeReady::Now(response) if self.in_flight.is_empty() => {
                     self.queue_response(response)?;
-                    has_responses = true;
+                    // Other responses are collected, so that one system call writes them.
+                    has_responses = !self.is_muted_until_written;
+                    if self.is_muted_until_written {
+                        self.write()?;
+                    }
                 }
-                MaybeReady::Now(response) => self.in_flight.push_ready(response),
+                MaybeReady::Now(response) => {
+                    self.is_exclusive = matches!(response.then, Next::Mute(_));
+                    self.in_flight.push_ready(response);
+                }
                 MaybeReady::Later { future, is_exclusive } => {
                     self.is_exclusive = is_exclusive;
                     self.in_flight.push(future, frame_bytes);
@@ -374,11 +385,14 @@ impl<T: Transport> Connection<T> {
         Ok(())
     }
 
-    /// Stops reading requests for the throttle time. If several requests in flight are throttled, the longest delay
-    /// applies.
+    /// Starts no request until the responses are written and the throttle time has passed. If several requests in flight
+    /// are throttled, the longest delay applies.
     fn mute(&mut self, throttle_ms: u64) {
-        let until = Instant::now().checked_add(Duration::from_millis(throttle_ms));
-        self.muted_until = self.muted_until.max(until);
+        self.is_muted_until_written = true;
+        if throttle_ms > 0 {
+            let until = Instant::now().checked_add(Duration::from_millis(throttle_ms));
+            self.muted_until = self.muted_until.max(until);
+        }
     }
 
     /// Returns whether all responses so far have been passed to the socket.
@@ -397,6 +411,9 @@ impl<T: Transport> Connection<T> {
         let written = self.transport.write(&mut self.outbound)?;
         if let Some(piece) = self.outbound.missing_pages().cloned() {
             self.loading = Some(spawn_blocking(move || T::load(&piece)));
+        }
+        if self.is_written() {
+            self.is_muted_until_written = false;
         }
         if self.is_written() || self.loading.is_some() {
             self.write_stalled = None;

@@ -24,6 +24,7 @@ use super::{Admission, NetLimits, Server};
 mod idle;
 mod listeners;
 mod memory;
+mod muting;
 mod panics;
 mod shutdown;
 
@@ -103,6 +104,7 @@ impl Service for Words {
                 body.push_bytes(Bytes::from_static(b"tail"));
                 MaybeReady::Now(body.into())
             }
+            b"big, mute" => MaybeReady::Now(respond(vec![7; 16 << 20].into(), Next::Mute(0))),
             b"big" => MaybeReady::Now(respond(vec![7; 3 << 20].into(), Next::Continue)),
             _ => MaybeReady::Now(respond(frame, Next::Continue)),
         }

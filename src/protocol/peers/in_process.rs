@@ -7,8 +7,8 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::{Bytes, BytesMut};
-use kafka_protocol::messages::ApiVersionsRequest;
 use kafka_protocol::messages::api_versions_response::ApiVersion;
+use kafka_protocol::messages::{ApiKey, ApiVersionsRequest};
 use kafka_protocol::protocol::StrBytes;
 use ottla_config::Address;
 use ottla_tasks::spawn_blocking;
@@ -16,12 +16,12 @@ use ottla_wire::header::{RequestHeader, ResponseHeader};
 use ottla_wire::service::{ConnectionInfo, Service};
 use ottla_wire::{Body, Chunk, Next, NodeApiVersions, PRIVATE_APIS, WireError, peer_call};
 use parking_lot::Mutex;
-use tokio::sync::OnceCell;
+use tokio::sync::{OnceCell, Semaphore};
 use tokio::time::{Instant, sleep_until, timeout};
 
 use super::{Memory, PeerError, UntypedRequest};
 
-/// The equivalent of one connection to this node. Unlike on a connection, concurrent requests do not wait for each other.
+/// The equivalent of one connection to this node. Unlike on a connection, only Produce requests wait for each other.
 pub struct InProcess {
     service: Arc<dyn Service>,
     connection: Arc<ConnectionInfo>,
@@ -29,6 +29,8 @@ pub struct InProcess {
     versions: OnceCell<NodeApiVersions>,
     /// End of the throttle time of the last response.
     muted_until: Mutex<Instant>,
+    /// One permit, so that a producer never has two appended batches without a response (decision 3).
+    produce_turn: Semaphore,
     memory: Memory,
 }
 
@@ -41,6 +43,7 @@ impl InProcess {
             client_id,
             versions: OnceCell::new(),
             muted_until: Mutex::new(Instant::now()),
+            produce_turn: Semaphore::new(1),
             memory: Memory::default(),
         }
     }
@@ -101,8 +104,15 @@ impl InProcess {
         };
         let frame = self.frame(version, request);
         let frame = frame.map_err(|source| wire_error(address, source))?;
+
+        let _turn = if request.key() == ApiKey::Produce as i16 {
+            self.produce_turn.acquire().await.ok()
+        } else {
+            None
+        };
         let response = self.service.call(&self.connection, frame).ready().await;
-        if let Next::Mute(throttle_ms) = response.then {
+
+        if let Next::Mute(throttle_ms @ 1..) = response.then {
             *self.muted_until.lock() = Instant::now() + Duration::from_millis(throttle_ms);
         }
         let body = match (response.body, response.then) {

@@ -67,7 +67,7 @@ pub struct Response<T = Body> {
 #[derive(Debug)]
 pub enum Next {
     Continue,
-    /// Read no requests for this number of milliseconds.
+    /// Start no request until the response has been written to the socket, and for at least this number of milliseconds.
     Mute(u64),
     /// Close the connection for this reason.
     Close(String),

@@ -1,8 +1,10 @@
 //! Produce, versions 3-13: appends batches to logs.
 //!
-//! Requests of a connection are appended to each partition in order. Waiting for replicas, or for the fsync that `flush.messages`
-//! requires, does not delay the next request. With acks=0 there is no response. A failure then closes the connection,
-//! because that is the only way to report it.
+//! Requests of a connection are appended to each partition in order. After a request with a producer id, the next one
+//! starts only when the response has been written, because a producer snapshot has only the last batch (decision 3).
+//! Other requests do not delay the next one while they wait for replicas, or for the fsync that `flush.messages` requires.
+//!
+//! With acks=0 there is no response. A failure then closes the connection, because that is the only way to report it.
 //!
 //! The first batch of a transaction in a partition is appended after the transaction coordinator has confirmed that the
 //! transaction is open (KIP-890). Such a request is handled alone, so that no later request is appended before it.
@@ -57,6 +59,8 @@ pub fn handle(ctx: &Ctx, mut request: ProduceRequest) -> MaybeReady<Response> {
 pub(super) struct Produce {
     pub acks: i16,
     pub timeout_ms: i32,
+    /// Whether a batch has a producer id.
+    pub is_idempotent: bool,
     pub partitions: SmallVec<[ProducePartition; 1]>,
     /// Position of the next partition to append to.
     pub next: usize,
@@ -68,6 +72,7 @@ impl Produce {
         let mut produce = Self {
             acks: request.acks,
             timeout_ms: request.timeout_ms,
+            is_idempotent: false,
             partitions: SmallVec::with_capacity(request.partitions.len()),
             next: 0,
         };
@@ -91,6 +96,7 @@ impl Produce {
             has_unknown_magic |= !has_transactional && matches!(framed, Err(ValidationError::Corrupt));
             let header = framed.as_ref().ok().copied();
             has_transactional |= header.is_some_and(|header| header.is_transactional());
+            produce.is_idempotent |= header.is_some_and(|header| header.has_producer_id());
             let summary = header.as_ref().map(|header| BatchSummary::of(header, acks));
             let pending =
                 topic.and_then(|topic| produce.pending_batch(ctx, topic, data.index, data.records, header));

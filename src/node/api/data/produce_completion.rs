@@ -5,7 +5,7 @@ use std::time::Duration;
 use kafka_protocol::protocol::StrBytes;
 use ottla_base::ErrorCode;
 use ottla_replica::{ReplicaError, SubmittedJob};
-use ottla_wire::TopicKey;
+use ottla_wire::{Next, TopicKey};
 use tokio::time::Instant;
 
 use super::produce::{ACKS_ALL, ACKS_NONE, Produce};
@@ -24,8 +24,10 @@ impl Produce {
             // wake another thread.
             return MaybeReady::Now(self.response(ctx));
         }
+
         let ctx = ctx.clone();
-        MaybeReady::later(async move {
+        let is_exclusive = self.is_idempotent;
+        let future = Box::pin(async move {
             self.wait_appended().await;
             let timeout = Duration::from_millis(u64::try_from(self.timeout_ms).unwrap_or(0));
             let deadline = Instant::now() + timeout;
@@ -35,7 +37,8 @@ impl Produce {
                 self.wait_committed(deadline).await;
             }
             self.response(&ctx)
-        })
+        });
+        MaybeReady::Later { future, is_exclusive }
     }
 
     fn no_response(&self, ctx: &Ctx) -> Response {
@@ -159,7 +162,19 @@ impl Produce {
                 partition_lookup::add_endpoint(&mut endpoints, hint.endpoint);
             }
         }
-        produce_response::encode(&self.partitions, &endpoints, ctx.api_version).into()
+
+        Response {
+            body: Some(produce_response::encode(
+                &self.partitions,
+                &endpoints,
+                ctx.api_version,
+            )),
+            then: if self.is_idempotent {
+                Next::Mute(0)
+            } else {
+                Next::Continue
+            },
+        }
     }
 }
 
@@ -177,6 +192,7 @@ mod tests {
         let mut produce = Produce {
             acks: ACKS_ALL,
             timeout_ms: 1,
+            is_idempotent: false,
             partitions: SmallVec::new(),
             next: 0,
         };
