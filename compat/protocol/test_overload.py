@@ -141,15 +141,15 @@ def test_malformed_requests(ctx):
 
 @pytest.mark.timeout(900)
 def test_incomplete_requests(ctx):
-    """Incomplete requests take little memory, and their connections are closed."""
+    """Incomplete requests take little memory, and their connections are closed as idle."""
     _raise_open_files()
-    canary = Canary(ctx)
+    broker = ctx.new_broker(start=False)
+    broker.start({"connections.max.idle.ms": 30_000})
+    canary = Canary(ctx, broker)
     canary.attack(f"{INCOMPLETE:,} incomplete requests", lambda: _send_incomplete(canary.broker.port, INCOMPLETE), growth_max_mb=40)
 
 
 @pytest.mark.timeout(900)
-# On a saturated machine, the client with its low priority can miss the deadline of 10 s in a TLS handshake.
-@pytest.mark.alone
 def test_idle_connections(ctx):
     """Idle connections take little memory."""
     count = min(IDLE, _raise_open_files() // OPEN_FILES_PART - CONNECTIONS)

@@ -3,8 +3,8 @@
 //! As in Kafka, a listener that has reached its limit stops accepting, and new connections wait in the system's
 //! backlog. A connection from an address with too many connections is closed immediately; one that exceeds a rate is
 //! closed after a delay, because the client would reconnect at once. If `max.connections` is exceeded, because it was
-//! lowered or a broker connected, the longest-idle connections are closed. Exceeding the limit of a single listener
-//! does not close connections.
+//! lowered or a broker connected, unauthenticated or idle connections are closed. Exceeding the limit of a single
+//! listener does not close connections.
 
 use std::collections::HashMap;
 use std::hash::{BuildHasher, RandomState};
@@ -13,7 +13,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use arc_swap::ArcSwap;
-use ottla_config::Listener;
+use ottla_config::{Listener, SecurityProtocol};
 use ottla_quota::{Meters, WindowedRate, Windows};
 use parking_lot::Mutex;
 use tokio::sync::Notify;
@@ -218,6 +218,13 @@ pub struct ConnectionPermit {
     pub activity: Arc<ConnectionActivity>,
 }
 
+impl ConnectionPermit {
+    /// Records that the TLS handshake and the SASL authentication are complete, as far as the listener requires them.
+    pub fn record_login(&self) {
+        self.count.open.lock().connections.record_login(&self.activity);
+    }
+}
+
 impl ConnectionCount {
     pub(super) fn record_failed_handshake(&self, listener: &str) {
         *self
@@ -252,7 +259,7 @@ impl ConnectionCount {
         let connections_max = admission.all.connections_max.min(admission.open_connections_max);
         let mut open = self.open.lock();
         let excess = open.total.saturating_sub(connections_max);
-        let count = open.connections.evict_longest_idle(excess);
+        let count = open.connections.evict(excess, connections_max);
         drop(open);
         if count > 0
             && let Some(held_back) = self.disconnect_log.admit()
@@ -261,7 +268,7 @@ impl ConnectionCount {
                 count,
                 connections_max,
                 held_back,
-                "too many open connections (max.connections, or the limit on open files): closed the longest idle"
+                "too many open connections (max.connections, or the limit on open files): closed unauthenticated or idle ones"
             );
         }
     }
@@ -299,6 +306,11 @@ impl ConnectionCount {
                     ip,
                     activity,
                 });
+                if let Ok(permit) = &permit
+                    && listener.protocol == SecurityProtocol::Plaintext
+                {
+                    permit.record_login();
+                }
                 self.evict_idle();
                 return permit;
             }

@@ -105,11 +105,11 @@ async fn the_longest_idle_client_is_closed_but_no_broker() {
     assert_eq!([0, 1, 2, 3].map(has_to_leave), [false, false, true, false]);
     // The idle connection is already closing, so no other connection is closed in its place.
     count.set_admission(limited(3));
-    assert_eq!([0, 1, 2, 3].map(has_to_leave), [false; 4]);
+    assert_eq!([0, 1, 2, 3].map(has_to_leave), [false, false, true, false]);
     let _broker = now(&count, "BROKERS", ONE).unwrap().unwrap();
-    assert_eq!([0, 1, 2, 3].map(has_to_leave), [false, false, false, true]);
+    assert_eq!([0, 1, 2, 3].map(has_to_leave), [false, false, true, true]);
     count.set_admission(limited(0));
-    assert_eq!([0, 1, 2, 3].map(has_to_leave), [false, true, false, false]);
+    assert_eq!([0, 1, 2, 3].map(has_to_leave), [false, true, true, true]);
     drop(permits);
     assert_eq!(count.open(), 1);
 }
@@ -182,4 +182,59 @@ async fn each_new_connection_replaces_one_idle_connection() {
         assert_eq!(has_to_leave, [false, true, false]);
         idle = new;
     }
+}
+
+fn with_sasl(count: &Arc<ConnectionCount>, name: &str) -> ConnectionPermit {
+    let listener = Arc::new(Listener {
+        protocol: SecurityProtocol::SaslPlaintext,
+        ..Listener::clone(&listener(name))
+    });
+    count.admit(&listener, ONE).now_or_never().unwrap().unwrap()
+}
+
+fn authenticated(count: &Arc<ConnectionCount>, name: &str) -> ConnectionPermit {
+    let permit = with_sasl(count, name);
+    permit.record_login();
+    permit
+}
+
+fn is_evicted(permit: &ConnectionPermit) -> bool {
+    permit.activity.eviction().now_or_never().is_some()
+}
+
+#[tokio::test(start_paused = true)]
+async fn unauthenticated_connections_do_not_displace_authenticated_ones() {
+    for name in ["A", "BROKERS"] {
+        let count = count(Admission {
+            open_connections_max: 100,
+            protected_listener: Some("BROKERS".to_owned()),
+            ..Admission::default()
+        });
+        let idle = [0; 20].map(|_| authenticated(&count, name));
+        sleep(Duration::from_secs(1)).await;
+
+        let silent = [0; 200].map(|_| with_sasl(&count, name));
+
+        assert!(!idle.iter().any(is_evicted));
+        assert!(silent[..120].iter().all(is_evicted));
+        assert!(!silent[120..].iter().any(is_evicted));
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn new_clients_have_time_to_authenticate_at_the_limit() {
+    let count = count(Admission {
+        open_connections_max: 4,
+        ..Admission::default()
+    });
+    let idle = [0; 4].map(|_| authenticated(&count, "A"));
+
+    let new = [0; 2].map(|_| with_sasl(&count, "A"));
+    assert_eq!(idle.each_ref().map(is_evicted), [true, true, false, false]);
+    assert_eq!(new.each_ref().map(is_evicted), [false, false]);
+
+    sleep(Duration::from_secs(10)).await;
+    let _later = with_sasl(&count, "A");
+    assert_eq!(idle.each_ref().map(is_evicted), [true, true, false, false]);
+    assert_eq!(new.each_ref().map(is_evicted), [true, false]);
 }

@@ -24,12 +24,15 @@ use tokio::sync::watch;
 use tokio::task::{unconstrained, yield_now};
 use tokio::time::{Instant, Sleep, sleep_until, timeout};
 
+use super::admission::ConnectionPermit;
 use super::buffers::BufferPool;
-use super::connection_eviction::ConnectionActivity;
+use super::connection_eviction::Eviction;
 use super::in_flight::InFlight;
 use super::inbound::{FrameError, Inbound};
 use super::limits::NetLimits;
+use super::login_memory::LoginClaim;
 use super::outbound::Outbound;
+use super::request_memory::SHORT_REQUEST_BYTES;
 use super::tls::handshake::HandshakeError;
 use super::transport::Transport;
 use super::unsent::Unsent;
@@ -43,18 +46,14 @@ pub enum Closed {
     MidFrame,
     #[error("broker is shutting down")]
     Shutdown,
-    #[error("no authentication within {0:?}")]
-    NoLogin(Duration),
-    #[error("incomplete request after {0:?}")]
+    #[error("incomplete request after {0:?}, while others wait for memory (queued.max.request.bytes)")]
     SlowFrame(Duration),
-    #[error("client read no responses for {0:?}")]
+    #[error("client read no responses for {0:?}, while others wait for memory (queued.max.request.bytes)")]
     SlowReader(Duration),
     #[error("idle for {0:?} (connections.max.idle.ms)")]
     Idle(Duration),
-    #[error("closed as the longest-idle connection: too many are open (max.connections, open files)")]
-    Evicted,
-    #[error("the client does not read its responses, and those of all clients take too much memory")]
-    UnreadResponses,
+    #[error(transparent)]
+    Evicted(#[from] Eviction),
     #[error("{0}")]
     Refused(String),
     #[error(transparent)]
@@ -69,15 +68,9 @@ impl Closed {
     /// Returns whether the client violated the protocol or a limit, which operators should know.
     pub fn is_violation(&self) -> bool {
         match self {
-            Self::ByPeer | Self::Shutdown | Self::Idle(_) | Self::Evicted | Self::Io(_) | Self::MidFrame => {
-                false
-            }
-            Self::NoLogin(_)
-            | Self::SlowFrame(_)
-            | Self::SlowReader(_)
-            | Self::UnreadResponses
-            | Self::Refused(_)
-            | Self::Frame(_) => true,
+            Self::ByPeer | Self::Shutdown | Self::Idle(_) | Self::Io(_) | Self::MidFrame => false,
+            Self::SlowFrame(_) | Self::SlowReader(_) | Self::Refused(_) | Self::Frame(_) => true,
+            Self::Evicted(reason) => *reason != Eviction::TooManyConnections,
             Self::Handshake(refused) => refused.is_violation(),
         }
     }
@@ -90,14 +83,24 @@ pub async fn serve<T: Transport>(
     service: Arc<dyn Service>,
     limits: Arc<NetLimits>,
     buffers: Arc<BufferPool>,
-    activity: Arc<ConnectionActivity>,
+    permit: &ConnectionPermit,
     stop: watch::Receiver<bool>,
 ) -> Closed {
     let now = Instant::now();
-    let login_bytes_max = service.login_bytes_max(&info);
     let unsent = Unsent::new(buffers.unsent.clone());
+    let (login, inbound) = match service.login_bytes_max(&info) {
+        Some(bytes_max) => {
+            let claim = buffers.logins.claim(&permit.activity);
+            (Some(claim), Inbound::before_login(buffers, bytes_max))
+        }
+        None => {
+            permit.record_login();
+            (None, Inbound::new(buffers, limits.request_bytes_max))
+        }
+    };
+
     let mut connection = Connection {
-        inbound: Inbound::new(buffers, login_bytes_max.unwrap_or(limits.request_bytes_max)),
+        inbound,
         outbound: Outbound::default(),
         unsent,
         in_flight: InFlight::default(),
@@ -105,14 +108,14 @@ pub async fn serve<T: Transport>(
         is_exclusive: false,
         transport,
         info,
-        activity,
+        permit,
         service,
         limits,
-        opened: now,
-        needs_login: login_bytes_max.is_some(),
+        login,
         last_active: now,
         frame_started: None,
         write_stalled: None,
+        memory_checked: now,
         muted_until: None,
         is_muted_until_written: false,
         loading: None,
@@ -129,13 +132,18 @@ pub async fn serve<T: Transport>(
 
 enum Never {}
 
+type CloseReason = fn(Duration) -> Closed;
+
 /// After this time, a connection with further pipelined requests lets the other tasks of its thread run.
 const ITERATION_MAX: Duration = Duration::from_millis(1);
 
-struct Connection<T> {
+/// Interval at which a slow connection checks whether its memory is needed.
+const MEMORY_CHECK_INTERVAL: Duration = Duration::from_secs(1);
+
+struct Connection<'a, T> {
     transport: T,
     info: Arc<ConnectionInfo>,
-    activity: Arc<ConnectionActivity>,
+    permit: &'a ConnectionPermit,
     service: Arc<dyn Service>,
     limits: Arc<NetLimits>,
     inbound: Inbound,
@@ -145,14 +153,15 @@ struct Connection<T> {
     admission: Admission,
     /// The request in flight must not overlap with others.
     is_exclusive: bool,
-    opened: Instant,
-    /// The listener requires authentication, and the client has not completed it.
-    needs_login: bool,
+    /// Set while the listener requires authentication, and the client has not completed it.
+    login: Option<LoginClaim>,
+    /// When a request was started or completed, or a part of a request or response was transferred.
     last_active: Instant,
     /// When the first byte of the current partial frame arrived.
     frame_started: Option<Instant>,
     /// When the socket stopped accepting data while responses were waiting.
     write_stalled: Option<Instant>,
+    memory_checked: Instant,
     muted_until: Option<Instant>,
     /// No request starts until the socket has accepted all queued responses.
     is_muted_until_written: bool,
@@ -180,11 +189,11 @@ enum Event {
     Loaded(io::Result<Option<Bytes>>),
     Response(Response),
     Deadline,
-    Evicted,
+    Evicted(Eviction),
     Stop,
 }
 
-impl<T: Transport> Connection<T> {
+impl<T: Transport> Connection<'_, T> {
     async fn run(&mut self, stop: watch::Receiver<bool>) -> Result<Never, Closed> {
         let mut alarm = pin!(sleep_until(self.deadline()));
         let mut stopping = pin!(shutdown(stop));
@@ -197,21 +206,19 @@ impl<T: Transport> Connection<T> {
                 Event::Response(response) => {
                     self.last_active = Instant::now();
                     self.queue_response(response)?;
-                    if self.needs_login {
-                        self.record_login();
-                    }
+                    self.record_login();
                     self.write()?;
                 }
                 Event::Deadline => {
                     self.check_deadlines()?;
                     alarm.as_mut().reset(self.deadline());
                 }
-                Event::Evicted if self.unsent.is_closing() => return Err(Closed::UnreadResponses),
-                Event::Evicted => return Err(Closed::Evicted),
+                Event::Evicted(reason) => return Err(reason.into()),
                 Event::Stop => return Err(self.drain().await),
             }
             self.start_requests()?;
             self.close_if_done()?;
+            self.count_login_memory();
         }
     }
 
@@ -238,7 +245,7 @@ impl<T: Transport> Connection<T> {
             () = self.inbound.memory(), if self.inbound.lacks_memory() && self.may_start() => Event::NextTurn,
             _ = self.transport.socket().ready(Interest::READABLE), if may_read => Event::Readable,
             _ = stopping => Event::Stop,
-            () = self.activity.eviction() => Event::Evicted,
+            reason = self.permit.activity.eviction() => Event::Evicted(reason),
             () = alarm => Event::Deadline,
         }
     }
@@ -263,7 +270,13 @@ impl<T: Transport> Connection<T> {
         match self.transport.read(self.inbound.read_buffer(), bytes_max) {
             Ok(0) if self.inbound.has_partial_frame() => Err(Closed::MidFrame),
             Ok(0) => Err(Closed::ByPeer),
-            Ok(_) => Ok(()),
+            Ok(_) => {
+                // A read that completes a request is recorded when the request starts.
+                if self.frame_started.is_some() {
+                    self.last_active = Instant::now();
+                }
+                Ok(())
+            }
             Err(error) if error.kind() == io::ErrorKind::WouldBlock => {
                 self.inbound.release_when_empty();
                 Ok(())
@@ -323,11 +336,9 @@ impl<T: Transport> Connection<T> {
             }
         }
         if started > 0 {
-            if self.needs_login {
-                self.record_login();
-            }
+            self.record_login();
             self.last_active = Instant::now();
-            self.activity.record_request(self.last_active);
+            self.permit.activity.record_request(self.last_active);
         }
         self.update_frame_deadline();
         if has_responses { self.write() } else { Ok(()) }
@@ -335,9 +346,29 @@ impl<T: Transport> Connection<T> {
 
     /// Lifts the limits for unauthenticated clients once the client has authenticated.
     fn record_login(&mut self) {
-        if self.service.login_bytes_max(&self.info).is_none() {
-            self.needs_login = false;
-            self.inbound.set_request_bytes_max(self.limits.request_bytes_max);
+        if self.login.is_some() && self.service.login_bytes_max(&self.info).is_none() {
+            self.login = None;
+            self.permit.record_login();
+            self.inbound.record_login(self.limits.request_bytes_max);
+        }
+    }
+
+    fn count_login_memory(&mut self) {
+        if self.login.is_none() {
+            return;
+        }
+
+        let bytes = self.inbound.shrink() + self.held_request_bytes() + self.outbound.memory_bytes();
+        if let Some(claim) = &mut self.login {
+            claim.set(bytes);
+        }
+    }
+
+    /// Size of the complete requests that have no response yet.
+    fn held_request_bytes(&self) -> usize {
+        match &self.admission {
+            Admission::Blocked(frame) => self.in_flight.request_bytes() + frame.len(),
+            _ => self.in_flight.request_bytes(),
         }
     }
 
@@ -348,7 +379,7 @@ impl<T: Transport> Connection<T> {
         }
         let frame = match self.inbound.next_frame() {
             // The previous frame may have completed the authentication, which raises the size limit.
-            Err(FrameError::TooLarge { .. }) if self.needs_login => {
+            Err(FrameError::TooLarge { .. }) if self.login.is_some() => {
                 self.record_login();
                 self.inbound.next_frame()?
             }
@@ -365,7 +396,10 @@ impl<T: Transport> Connection<T> {
             self.frame_started = None;
             self.inbound.release_when_empty();
         } else if self.may_read() {
-            self.frame_started.get_or_insert_with(Instant::now);
+            if self.frame_started.is_none() {
+                self.last_active = Instant::now();
+                self.frame_started = Some(self.last_active);
+            }
         } else {
             // The rest of the frame may already be in the socket. The client is not slow while the connection does not
             // read.
@@ -412,6 +446,9 @@ impl<T: Transport> Connection<T> {
         if let Some(piece) = self.outbound.missing_pages().cloned() {
             self.loading = Some(spawn_blocking(move || T::load(&piece)));
         }
+        if written > 0 && self.write_stalled.is_some() {
+            self.last_active = Instant::now();
+        }
         if self.is_written() {
             self.is_muted_until_written = false;
         }
@@ -422,7 +459,8 @@ impl<T: Transport> Connection<T> {
         }
         if !self.outbound.is_empty() || self.unsent.is_counted() {
             let (unsent, in_memory) = (self.outbound.bytes(), self.outbound.memory_bytes());
-            self.unsent.update(written, unsent, in_memory, &self.activity);
+            self.unsent
+                .update(written, unsent, in_memory, &self.permit.activity);
         }
         Ok(())
     }
@@ -442,44 +480,47 @@ impl<T: Transport> Connection<T> {
 
     /// Returns the next time at which a timeout may expire.
     fn deadline(&self) -> Instant {
-        let mut deadline = if self.needs_login {
-            self.opened + self.limits.login_max
-        } else {
-            self.last_active + self.limits.idle_max
-        };
-        let frame_deadline = self.frame_started.map(|at| at + self.limits.started_frame_max);
-        let stalled = self.write_stalled.map(|at| at + self.limits.write_stall_max);
-        for other in [frame_deadline, stalled, self.muted_until].into_iter().flatten() {
-            deadline = deadline.min(other);
+        let idle = self.last_active + self.limits.idle_max;
+        let slow = self.slowness().map(|(since, _)| {
+            (since + self.limits.slow_client_max).max(self.memory_checked + MEMORY_CHECK_INTERVAL)
+        });
+        [slow, self.muted_until]
+            .into_iter()
+            .flatten()
+            .fold(idle, Instant::min)
+    }
+
+    /// Returns since when the client has kept request memory in use, and the reason to close its connection for that.
+    fn slowness(&self) -> Option<(Instant, CloseReason)> {
+        match (self.frame_started, self.write_stalled) {
+            (Some(since), _) if self.inbound.has_claim() => Some((since, Closed::SlowFrame)),
+            (_, Some(since))
+                if self.inbound.has_claim() || self.held_request_bytes() > SHORT_REQUEST_BYTES =>
+            {
+                Some((since, Closed::SlowReader))
+            }
+            _ => None,
         }
-        deadline
     }
 
     fn check_deadlines(&mut self) -> Result<(), Closed> {
         let now = Instant::now();
-        let over = |since: Instant, max: Duration| now >= since + max;
         if self.muted_until.is_some_and(|until| now >= until) {
             self.muted_until = None;
         }
-        if self.needs_login && over(self.opened, self.limits.login_max) {
-            return Err(Closed::NoLogin(self.limits.login_max));
-        }
-        if self
-            .frame_started
-            .is_some_and(|at| over(at, self.limits.started_frame_max))
+
+        self.memory_checked = now;
+        if let Some((since, reason)) = self.slowness()
+            && now >= since + self.limits.slow_client_max
+            && self.inbound.is_memory_needed()
         {
-            return Err(Closed::SlowFrame(self.limits.started_frame_max));
+            return Err(reason(self.limits.slow_client_max));
         }
-        if self
-            .write_stalled
-            .is_some_and(|at| over(at, self.limits.write_stall_max))
-        {
-            return Err(Closed::SlowReader(self.limits.write_stall_max));
-        }
-        if !self.needs_login && over(self.last_active, self.limits.idle_max) {
+
+        if now >= self.last_active + self.limits.idle_max {
             // Waiting requests keep the connection open only while its socket is read, which detects a disconnect.
             let is_waiting = !self.in_flight.is_empty() && self.may_read();
-            if !is_waiting && self.frame_started.is_none() && self.is_written() {
+            if !is_waiting {
                 return Err(Closed::Idle(self.limits.idle_max));
             }
             self.last_active = now;

@@ -1,27 +1,50 @@
 //! Open connections with their last activity, to select those to close when `max.connections` is exceeded.
+//!
+//! Connections that have not completed their TLS handshake or SASL authentication are closed first, unless they are
+//! few and recent. Without that exception, new clients would only displace each other.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::future::poll_fn;
-use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
+use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::{Arc, OnceLock};
 use std::task::Poll;
+use std::time::Duration;
 
 use futures::task::AtomicWaker;
+use thiserror::Error;
 use tokio::time::Instant;
+
+/// Recent unauthenticated connections may use the connection limit divided by this number before they are closed first.
+const LOGINS_PART: usize = 16;
+/// Lower bound for that share.
+const LOGINS_MIN: usize = 64;
+/// An unauthenticated connection is recent for this long.
+const RECENT_LOGIN: Duration = Duration::from_secs(10);
+
+/// Reason why a connection is closed for the benefit of others.
+#[derive(Clone, Copy, Debug, Error, PartialEq, Eq)]
+pub enum Eviction {
+    #[error("closed as unauthenticated or longest idle: too many are open (max.connections, open files)")]
+    TooManyConnections,
+    #[error("the client does not read its responses, and those of all clients take too much memory")]
+    UnreadResponses,
+    #[error("the client has not authenticated, and all such clients take too much memory")]
+    LoginMemory,
+}
 
 /// State that a connection shares with the connection limits.
 #[derive(Debug)]
 pub struct ConnectionActivity {
     id: u64,
-    /// Connections on the inter-broker listener are never closed.
+    /// Authenticated connections on the inter-broker listener are never closed as idle.
     is_protected: bool,
     /// Time of the last request, in milliseconds since `began`.
     active_ms: AtomicU64,
     /// Value of `active_ms` by which [`OpenConnections`] has sorted this connection.
     sorted_ms: AtomicU64,
     began: Instant,
-    /// The connection must close. Set once, and read by the connection task.
-    has_to_leave: AtomicBool,
+    /// Set if the connection must close, and read by the connection task.
+    eviction: OnceLock<Eviction>,
     /// Registered with every request. A `Notify` would cost 150 instructions each time.
     connection: AtomicWaker,
 }
@@ -34,22 +57,17 @@ impl ConnectionActivity {
     }
 
     /// Waits until the connection must close. Only the task of the connection may call this.
-    pub async fn eviction(&self) {
+    pub async fn eviction(&self) -> Eviction {
         poll_fn(|context| {
             self.connection.register(context.waker());
-            if self.has_to_leave.load(Ordering::Acquire) {
-                self.has_to_leave.store(false, Ordering::Relaxed);
-                Poll::Ready(())
-            } else {
-                Poll::Pending
-            }
+            self.eviction.get().copied().map_or(Poll::Pending, Poll::Ready)
         })
-        .await;
+        .await
     }
 
-    /// Signals the connection to close.
-    pub fn evict(&self) {
-        self.has_to_leave.store(true, Ordering::Release);
+    /// Signals the connection to close. The first reason counts.
+    pub fn evict(&self, reason: Eviction) {
+        self.eviction.get_or_init(|| reason);
         self.connection.wake();
     }
 }
@@ -58,10 +76,13 @@ impl ConnectionActivity {
 pub struct OpenConnections {
     began: Instant,
     next_id: u64,
-    /// Connections that may be closed, by `sorted_ms` and id. Requests do not update this order, because that would need a lock.
+    /// Connections that must still authenticate, by id, with the time at which they were accepted.
+    unauthenticated: BTreeMap<u64, (Instant, Arc<ConnectionActivity>)>,
+    /// Other connections that may be closed, by `sorted_ms` and id. Requests do not update this order, because that would
+    /// need a lock.
     by_activity: BTreeMap<(u64, u64), Arc<ConnectionActivity>>,
-    /// Number of connections that [`Self::evict_longest_idle`] has selected and that are still open.
-    evicted: usize,
+    /// Ids of the connections that [`Self::evict`] has selected and that are still open.
+    evicted: BTreeSet<u64>,
 }
 
 impl Default for OpenConnections {
@@ -69,13 +90,15 @@ impl Default for OpenConnections {
         Self {
             began: Instant::now(),
             next_id: 0,
+            unauthenticated: BTreeMap::new(),
             by_activity: BTreeMap::new(),
-            evicted: 0,
+            evicted: BTreeSet::new(),
         }
     }
 }
 
 impl OpenConnections {
+    /// Adds an unauthenticated connection.
     pub fn add(&mut self, is_protected: bool) -> Arc<ConnectionActivity> {
         self.next_id += 1;
         let activity = Arc::new(ConnectionActivity {
@@ -84,14 +107,21 @@ impl OpenConnections {
             active_ms: AtomicU64::new(0),
             sorted_ms: AtomicU64::new(0),
             began: self.began,
-            has_to_leave: AtomicBool::new(false),
+            eviction: OnceLock::new(),
             connection: AtomicWaker::new(),
         });
-        activity.record_request(Instant::now());
-        if !is_protected {
-            self.insert(activity.clone());
-        }
+        self.unauthenticated
+            .insert(activity.id, (Instant::now(), activity.clone()));
         activity
+    }
+
+    pub fn record_login(&mut self, activity: &ConnectionActivity) {
+        if let Some((_, activity)) = self.unauthenticated.remove(&activity.id)
+            && !activity.is_protected
+        {
+            activity.record_request(Instant::now());
+            self.insert(activity);
+        }
     }
 
     fn insert(&mut self, activity: Arc<ConnectionActivity>) {
@@ -101,27 +131,46 @@ impl OpenConnections {
     }
 
     pub fn remove(&mut self, activity: &ConnectionActivity) {
-        let key = (activity.sorted_ms.load(Ordering::Relaxed), activity.id);
-        if !activity.is_protected && self.by_activity.remove(&key).is_none() {
-            self.evicted -= 1;
-        }
+        let sorted_ms = activity.sorted_ms.load(Ordering::Relaxed);
+        self.by_activity.remove(&(sorted_ms, activity.id));
+        self.unauthenticated.remove(&activity.id);
+        self.evicted.remove(&activity.id);
     }
 
-    /// Signals the longest-idle connections to close, until `count` are closing. Returns how many were not already closing.
-    pub fn evict_longest_idle(&mut self, count: usize) -> usize {
-        // The limit ends the loop even if all connections send requests continuously.
-        let (before, mut updates_left) = (self.evicted, self.by_activity.len());
-        while self.evicted < count
-            && let Some(((sorted_ms, _), activity)) = self.by_activity.pop_first()
+    /// Signals connections to close, until `count` are closing. Returns how many were not already closing.
+    pub fn evict(&mut self, count: usize, connections_max: usize) -> usize {
+        let logins_max = (connections_max / LOGINS_PART).max(LOGINS_MIN);
+        let before = self.evicted.len();
+
+        while self.evicted.len() < count
+            && let Some(activity) = self
+                .take_unauthenticated(logins_max)
+                .or_else(|| self.take_longest_idle())
         {
-            if updates_left > 0 && activity.active_ms.load(Ordering::Relaxed) > sorted_ms {
-                updates_left -= 1;
-                self.insert(activity);
-            } else {
-                activity.evict();
-                self.evicted += 1;
-            }
+            activity.evict(Eviction::TooManyConnections);
+            self.evicted.insert(activity.id);
         }
-        self.evicted - before
+
+        self.evicted.len() - before
+    }
+
+    /// Removes the oldest unauthenticated connection, unless it is recent and there are at most `logins_max`.
+    fn take_unauthenticated(&mut self, logins_max: usize) -> Option<Arc<ConnectionActivity>> {
+        let are_many = self.unauthenticated.len() > logins_max;
+        let oldest = self.unauthenticated.first_entry()?;
+        let (accepted, _) = oldest.get();
+        (are_many || accepted.elapsed() >= RECENT_LOGIN).then(|| oldest.remove().1)
+    }
+
+    fn take_longest_idle(&mut self) -> Option<Arc<ConnectionActivity>> {
+        // The limit ends the loop even if all connections send requests continuously.
+        for _ in 0..self.by_activity.len() {
+            let ((sorted_ms, _), activity) = self.by_activity.pop_first()?;
+            if activity.active_ms.load(Ordering::Relaxed) <= sorted_ms {
+                return Some(activity);
+            }
+            self.insert(activity);
+        }
+        self.by_activity.pop_first().map(|(_, activity)| activity)
     }
 }

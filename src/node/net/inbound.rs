@@ -11,6 +11,7 @@ use bytes::{Buf, Bytes, BytesMut};
 use thiserror::Error;
 
 use super::buffers::BufferPool;
+use super::login_memory::UNCOUNTED_LOGIN_BYTES;
 use super::request_memory::{Claim, SHORT_REQUEST_BYTES};
 
 /// Minimum space for a read.
@@ -48,7 +49,8 @@ pub struct Inbound {
     request_bytes_max: usize,
     /// Memory reserved for the partial frame, if `queued.max.request.bytes` limits it and the frame is not short.
     claim: Option<Claim>,
-    lacks_memory: bool,
+    /// Frames before the authentication have a memory limit of their own, and need no claim.
+    is_authenticated: bool,
 }
 
 impl Inbound {
@@ -58,12 +60,30 @@ impl Inbound {
             pool,
             request_bytes_max,
             claim: None,
-            lacks_memory: false,
+            is_authenticated: true,
         }
     }
 
-    pub fn set_request_bytes_max(&mut self, max: usize) {
-        self.request_bytes_max = max;
+    /// Like [`Self::new`], for a client that must still authenticate.
+    pub fn before_login(pool: Arc<BufferPool>, login_bytes_max: usize) -> Self {
+        Self {
+            is_authenticated: false,
+            ..Self::new(pool, login_bytes_max)
+        }
+    }
+
+    pub fn record_login(&mut self, request_bytes_max: usize) {
+        self.is_authenticated = true;
+        self.request_bytes_max = request_bytes_max;
+    }
+
+    /// Exchanges a read buffer that holds only a few bytes for one of their size. Returns the size of the buffer.
+    pub fn shrink(&mut self) -> usize {
+        if self.buffer.len() <= UNCOUNTED_LOGIN_BYTES {
+            let small = BytesMut::from(&self.buffer[..]);
+            self.pool.recycle(std::mem::replace(&mut self.buffer, small));
+        }
+        self.buffer.capacity()
     }
 
     /// Returns whether a part of a frame has arrived.
@@ -101,17 +121,32 @@ impl Inbound {
         let Some(requests) = &self.pool.requests else {
             return true;
         };
-        if size > SHORT_REQUEST_BYTES {
-            let arrived = self.buffer.len().min(SIZE_BYTES + size);
-            let claim = self.claim.get_or_insert_with(|| requests.claim());
-            self.lacks_memory = !claim.grow_to(arrived);
+        if size <= SHORT_REQUEST_BYTES || !self.is_authenticated {
+            return true;
         }
-        !self.lacks_memory
+
+        let arrived = self.buffer.len().min(SIZE_BYTES + size);
+        self.claim
+            .get_or_insert_with(|| requests.claim())
+            .grow_to(arrived)
     }
 
     /// Returns whether the partial frame must wait until other requests release memory.
     pub fn lacks_memory(&self) -> bool {
-        self.lacks_memory
+        self.claim.as_ref().is_some_and(Claim::is_waiting)
+    }
+
+    /// Returns whether the partial frame counts towards `queued.max.request.bytes`.
+    pub fn has_claim(&self) -> bool {
+        self.claim.is_some()
+    }
+
+    /// Returns whether a request of any connection waits for memory.
+    pub fn is_memory_needed(&self) -> bool {
+        self.pool
+            .requests
+            .as_ref()
+            .is_some_and(|requests| requests.is_needed())
     }
 
     /// Waits until memory for the partial frame may be available.

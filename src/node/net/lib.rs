@@ -5,18 +5,19 @@
 //! responses in order with `sendmsg` and `sendfile` (`outbound`) without blocking on a disk (`page_residency`). The
 //! `transport` is plain TCP or `tls`.
 //!
-//! `limits` bounds the memory of one connection and `request_memory` that of all requests. `admission` limits the
-//! number of connections, and `connection_eviction` selects idle ones to close. `server` binds the listeners and
-//! accepts connections.
+//! `limits` bounds the memory of one connection, `request_memory` that of all requests, `login_memory` that of
+//! unauthenticated clients, and `unsent` that of responses. `admission` limits the number of connections, and
+//! `connection_eviction` selects those to close. `server` binds the listeners and accepts connections.
 
 mod admission;
 mod buffers;
-pub mod connection;
+mod connection;
 mod connection_eviction;
 mod disconnect_log;
 mod in_flight;
 pub mod inbound;
 mod limits;
+mod login_memory;
 mod outbound;
 mod page_residency;
 mod request_memory;

@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use super::admission::Admission;
 
-/// Limits of each connection: Kafka's settings where they exist, and deadlines that Kafka does not have.
+/// Limits of each connection: Kafka's settings where they exist, and memory limits that Kafka does not have.
 #[derive(Clone, Debug)]
 pub struct NetLimits {
     /// `socket.request.max.bytes`
@@ -15,14 +15,13 @@ pub struct NetLimits {
     pub all_request_bytes_max: Option<usize>,
     /// Maximum size of the unsent responses in memory, for all connections together.
     pub all_unsent_bytes_max: usize,
+    /// Maximum size of the received bytes in memory, for all unauthenticated connections together.
+    pub all_login_bytes_max: usize,
     /// `connections.max.idle.ms`
     pub idle_max: Duration,
-    /// Deadline for the SASL authentication, and for each step of a TLS handshake.
-    pub login_max: Duration,
-    /// Deadline for the rest of a partial frame.
-    pub started_frame_max: Duration,
-    /// Close connections that accept no response bytes for this long.
-    pub write_stall_max: Duration,
+    /// While requests wait for memory, close connections that hold some and have been this slow: in sending one request,
+    /// or without accepting a byte of a response.
+    pub slow_client_max: Duration,
     /// Maximum number of requests in flight.
     pub in_flight_max: usize,
     /// Start no further request while those in flight exceed this total size, because they may retain their buffers.
@@ -49,11 +48,10 @@ impl Default for NetLimits {
             request_bytes_max: 104_857_600,
             all_request_bytes_max: None,
             all_unsent_bytes_max: usize::MAX,
+            all_login_bytes_max: 16 << 20,
             admission: Admission::default(),
             idle_max: Duration::from_secs(600),
-            login_max: Duration::from_secs(10),
-            started_frame_max: Duration::from_secs(30),
-            write_stall_max: Duration::from_secs(30),
+            slow_client_max: Duration::from_secs(30),
             in_flight_max: 256,
             in_flight_bytes_max: 32 << 20,
             backlog_bytes_max: 1 << 20,

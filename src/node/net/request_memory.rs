@@ -10,7 +10,7 @@
 
 use std::pin::pin;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, AtomicI64, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicI64, AtomicUsize, Ordering};
 
 use bytes::Bytes;
 use ottla_base::per_core::CachePadded;
@@ -29,6 +29,8 @@ pub struct RequestMemory {
     is_scarce: AtomicBool,
     /// Whether a request currently exceeds the limit. Only one at a time may do so.
     is_exceeded: AtomicBool,
+    /// Number of claims whose last attempt to grow has failed.
+    waiting: AtomicUsize,
     freed: Notify,
 }
 
@@ -38,6 +40,7 @@ pub struct Claim {
     memory: Arc<RequestMemory>,
     bytes: i64,
     may_exceed: bool,
+    is_waiting: bool,
 }
 
 impl RequestMemory {
@@ -48,6 +51,7 @@ impl RequestMemory {
             free_bytes: CachePadded::new(AtomicI64::new(bytes_max)),
             is_scarce: AtomicBool::new(false),
             is_exceeded: AtomicBool::new(false),
+            waiting: AtomicUsize::new(0),
             freed: Notify::new(),
         }
     }
@@ -55,6 +59,11 @@ impl RequestMemory {
     /// Returns whether more than half of the limit is in use.
     pub fn is_scarce(&self) -> bool {
         self.is_scarce.load(Ordering::Relaxed)
+    }
+
+    /// Returns whether a request waits for memory.
+    pub fn is_needed(&self) -> bool {
+        self.waiting.load(Ordering::Relaxed) > 0
     }
 
     /// A race can leave a wrong value until the next change. That affects only the size of reads.
@@ -71,6 +80,7 @@ impl RequestMemory {
             memory: self.clone(),
             bytes: 0,
             may_exceed: false,
+            is_waiting: false,
         }
     }
 }
@@ -78,6 +88,26 @@ impl RequestMemory {
 impl Claim {
     /// Raises the claim to `bytes`. Returns false while no memory is free.
     pub fn grow_to(&mut self, bytes: usize) -> bool {
+        let has_grown = self.try_grow_to(bytes);
+        self.set_waiting(!has_grown);
+        has_grown
+    }
+
+    /// Returns whether the last attempt to grow has failed.
+    pub fn is_waiting(&self) -> bool {
+        self.is_waiting
+    }
+
+    fn set_waiting(&mut self, is_waiting: bool) {
+        match (self.is_waiting, is_waiting) {
+            (false, true) => self.memory.waiting.fetch_add(1, Ordering::Relaxed),
+            (true, false) => self.memory.waiting.fetch_sub(1, Ordering::Relaxed),
+            _ => return,
+        };
+        self.is_waiting = is_waiting;
+    }
+
+    fn try_grow_to(&mut self, bytes: usize) -> bool {
         let more = i64::try_from(bytes)
             .unwrap_or(i64::MAX)
             .saturating_sub(self.bytes);
@@ -137,6 +167,7 @@ impl Claim {
 
 impl Drop for Claim {
     fn drop(&mut self) {
+        self.set_waiting(false);
         let before = self.memory.free_bytes.fetch_add(self.bytes, Ordering::AcqRel);
         self.memory.update_scarcity();
         if self.may_exceed {

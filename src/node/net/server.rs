@@ -24,7 +24,6 @@ use tracing::{debug, error, warn};
 use super::admission::{AdmissionError, ConnectionCount, ConnectionCounts, ConnectionPermit};
 use super::buffers::BufferPool;
 use super::connection::{self, Closed};
-use super::connection_eviction::ConnectionActivity;
 use super::disconnect_log::DisconnectLog;
 use super::inbound::FrameError;
 use super::limits::NetLimits;
@@ -135,7 +134,7 @@ impl Server {
                     identity,
                     signers: signers.clone(),
                     buffers: self.buffers.clone(),
-                    step_max: self.limits.login_max,
+                    step_max: self.limits.idle_max,
                 })
             });
             if listener.protocol.has_tls() && listener_tls.is_none() {
@@ -286,9 +285,7 @@ impl Acceptor {
         let acceptor = self.clone();
         match self.tls.clone() {
             None => connections.spawn(async move {
-                let closed = acceptor
-                    .connect(Plain(stream), info, permit.activity.clone())
-                    .await;
+                let closed = acceptor.connect(Plain(stream), info, &permit).await;
                 acceptor
                     .disconnect_log
                     .log(&acceptor.listener.name, peer, &closed);
@@ -296,7 +293,7 @@ impl Acceptor {
             }),
             Some(listener_tls) => connections.spawn(async move {
                 let closed = acceptor
-                    .connect_by_tls(&listener_tls, stream, info, permit.activity.clone())
+                    .connect_by_tls(&listener_tls, stream, info, &permit)
                     .await;
                 acceptor
                     .disconnect_log
@@ -311,17 +308,18 @@ impl Acceptor {
         listener_tls: &ListenerTls,
         stream: TcpStream,
         info: ConnectionInfo,
-        activity: Arc<ConnectionActivity>,
+        permit: &ConnectionPermit,
     ) -> Closed {
+        let claim = self.buffers.logins.claim(&permit.activity);
         let mut stop = self.stop.clone();
         let opened = tokio::select! {
-            opened = listener_tls.open(stream, self.listener.protocol) => opened,
+            opened = listener_tls.open(stream, self.listener.protocol, claim) => opened,
             () = stopped(&mut stop) => return Closed::Shutdown,
-            () = activity.eviction() => return Closed::Evicted,
+            reason = permit.activity.eviction() => return reason.into(),
         };
         match opened {
-            Ok((tls, Some(principal))) => self.connect(tls, info.certified(&principal), activity).await,
-            Ok((tls, None)) => self.connect(tls, info, activity).await,
+            Ok((tls, Some(principal))) => self.connect(tls, info.certified(&principal), permit).await,
+            Ok((tls, None)) => self.connect(tls, info, permit).await,
             Err(refused) => {
                 if refused.is_violation() {
                     self.count.record_failed_handshake(&self.listener.name);
@@ -341,13 +339,12 @@ impl Acceptor {
         &self,
         transport: T,
         info: ConnectionInfo,
-        activity: Arc<ConnectionActivity>,
+        permit: &ConnectionPermit,
     ) -> Closed {
         let (service, limits) = (self.service.clone(), self.limits.clone());
         let (buffers, stop) = (self.buffers.clone(), self.stop.clone());
         let info = Arc::new(info);
-        let closed =
-            connection::serve(transport, info.clone(), service, limits, buffers, activity, stop).await;
+        let closed = connection::serve(transport, info.clone(), service, limits, buffers, permit, stop).await;
         let cause = match &closed {
             Closed::Frame(FrameError::TooLarge { max, .. }) => Cause::RequestTooLarge { bytes_max: *max },
             Closed::Frame(error @ FrameError::Tls) => Cause::Tls {

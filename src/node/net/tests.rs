@@ -23,10 +23,12 @@ use super::{Admission, NetLimits, Server};
 
 mod idle;
 mod listeners;
+mod login;
 mod memory;
 mod muting;
 mod panics;
 mod shutdown;
+mod slow_clients;
 
 const SHORT: Duration = Duration::from_millis(150);
 const LONG: Duration = Duration::from_secs(10);
@@ -41,11 +43,18 @@ struct Words {
     finished: Arc<AtomicUsize>,
     /// Whether the first request of a connection must be "login".
     wants_login: Arc<AtomicBool>,
+    /// Raises the size limit before the login from 10 bytes to 512 KiB.
+    has_large_logins: AtomicBool,
 }
 
 impl Service for Words {
     fn login_bytes_max(&self, _connection: &ConnectionInfo) -> Option<usize> {
-        self.wants_login.load(Ordering::SeqCst).then_some(10)
+        let bytes_max = if self.has_large_logins.load(Ordering::SeqCst) {
+            512 << 10
+        } else {
+            10
+        };
+        self.wants_login.load(Ordering::SeqCst).then_some(bytes_max)
     }
 
     fn may_overlap(&self, frame: &[u8]) -> bool {
@@ -287,101 +296,6 @@ async fn invalid_sizes_close_the_connection() {
 }
 
 #[tokio::test]
-async fn until_the_login_frames_are_short_and_time_is_too() {
-    let node = node(NetLimits {
-        login_max: SHORT * 4,
-        ..NetLimits::default()
-    })
-    .await;
-    node.words.wants_login.store(true, Ordering::SeqCst);
-    let mut silent = node.connect().await;
-    send(&mut silent, &[b"hello"]).await;
-    assert_eq!(receive(&mut silent).await, b"hello");
-    let mut long = node.connect().await;
-    send(&mut long, &[&[b'x'; 11]]).await;
-    assert!(is_closed(&mut long).await, "a long frame before the login");
-    assert!(is_closed(&mut silent).await, "no login in time");
-    let mut stream = node.connect().await;
-    send(&mut stream, &[b"login", &[b'x'; 1000]]).await;
-    assert_eq!(receive(&mut stream).await, b"login");
-    assert_eq!(receive(&mut stream).await.len(), 1000);
-    sleep(SHORT * 5).await;
-    send(&mut stream, &[b"last", b"more"]).await;
-    assert_eq!(receive(&mut stream).await, b"last");
-    assert!(
-        is_closed(&mut stream).await,
-        "nothing comes behind the last answer"
-    );
-}
-
-#[tokio::test]
-async fn idle_clients_stay_connected_after_an_asynchronous_login() {
-    let node = node(NetLimits {
-        login_max: SHORT * 4,
-        ..NetLimits::default()
-    })
-    .await;
-    node.words.wants_login.store(true, Ordering::SeqCst);
-    let mut stream = node.connect().await;
-    send(&mut stream, &[b"slow login"]).await;
-    assert_eq!(receive(&mut stream).await, b"slow login");
-    sleep(SHORT * 5).await;
-    send(&mut stream, &[b"hello"]).await;
-    assert_eq!(receive(&mut stream).await, b"hello");
-}
-
-#[tokio::test]
-async fn connections_with_an_incomplete_request_are_closed() {
-    let node = node(NetLimits {
-        login_max: SHORT,
-        started_frame_max: SHORT,
-        ..NetLimits::default()
-    })
-    .await;
-    let mut silent = node.connect().await;
-
-    let mut stream = node.connect().await;
-    send(&mut stream, &[b"whole"]).await;
-    assert_eq!(receive(&mut stream).await, b"whole");
-    stream.write_all(&[0, 0, 0, 9, b'h']).await.unwrap();
-    assert!(is_closed(&mut stream).await, "half a request was sent");
-
-    // A client that sends single bytes does not extend the deadline for the complete request.
-    let mut stream = node.connect().await;
-    send(&mut stream, &[b"whole"]).await;
-    assert_eq!(receive(&mut stream).await, b"whole");
-    stream.write_all(&1000u32.to_be_bytes()).await.unwrap();
-    let drip = async {
-        while stream.write_all(&[0]).await.is_ok() {
-            sleep(Duration::from_millis(20)).await;
-        }
-    };
-    timeout(LONG, drip).await.expect("the connection ends");
-    send(&mut silent, &[b"late"]).await;
-    assert_eq!(receive(&mut silent).await, b"late");
-}
-
-#[tokio::test]
-async fn a_busy_connection_with_half_a_request_in_its_buffer_stays() {
-    let node = node(NetLimits {
-        started_frame_max: SHORT * 8,
-        ..NetLimits::default()
-    })
-    .await;
-    let mut stream = node.connect().await;
-    stream.set_nodelay(true).unwrap();
-    let frame = framed(&[b"word"]);
-    let (half, rest) = frame.split_at(5);
-    stream.write_all(half).await.unwrap();
-    // The end of each request arrives together with the beginning of the next one.
-    for _ in 0..10 {
-        sleep(SHORT).await;
-        stream.write_all(&[rest, half].concat()).await.unwrap();
-        assert_eq!(receive(&mut stream).await, b"word");
-    }
-}
-
-#[tokio::test]
 async fn many_pipelined_requests_all_get_responses() {
     let node = node(NetLimits::default()).await;
     let mut stream = node.connect().await;
@@ -416,31 +330,6 @@ async fn a_pipeline_is_bounded() {
             assert_eq!(receive(&mut stream).await, b"hold");
         }
     }
-}
-
-#[tokio::test]
-async fn clients_that_do_not_read_are_closed() {
-    let node = node(NetLimits {
-        write_stall_max: SHORT * 4,
-        backlog_bytes_max: 1 << 20,
-        send_buffer_bytes: Some(64 << 10),
-        ..NetLimits::default()
-    })
-    .await;
-    let mut stream = node.connect().await;
-    send(&mut stream, &[b"big".as_slice(); 20]).await;
-    node.until_started(1).await;
-    sleep(SHORT).await;
-    // Each response exceeds the limit for pending bytes, so the next request starts only after the socket has accepted
-    // it.
-    assert!(node.started() <= 4, "{} were started", node.started());
-    let mut all = Vec::new();
-    let read = async {
-        sleep(SHORT * 6).await;
-        stream.read_to_end(&mut all).await
-    };
-    let end = timeout(LONG, read).await.expect("the connection ends");
-    assert!(end.is_err() || all.len() < 20 * (3 << 20), "all was delivered");
 }
 
 #[tokio::test]

@@ -11,7 +11,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use parking_lot::Mutex;
 use tokio::time::Instant;
 
-use super::connection_eviction::ConnectionActivity;
+use super::connection_eviction::{ConnectionActivity, Eviction};
 use super::disconnect_log::DisconnectLog;
 
 /// Connections with fewer unsent bytes are not counted.
@@ -67,7 +67,7 @@ impl UnsentResponses {
                 break;
             };
             longest.is_closing = true;
-            longest.activity.evict();
+            longest.activity.evict(Eviction::UnreadResponses);
             backlogs.bytes -= longest.bytes;
             closed += 1;
         }
@@ -105,13 +105,6 @@ impl Unsent {
     /// Whether the connection has to send its responses before it starts further requests.
     pub fn must_drain(&self) -> bool {
         self.id.is_some() && self.all.is_half_full.load(Ordering::Relaxed)
-    }
-
-    /// Whether the connection is closed because its client does not read.
-    pub fn is_closing(&self) -> bool {
-        let backlogs = self.all.backlogs.lock();
-        let backlog = self.id.and_then(|id| backlogs.by_id.get(&id));
-        backlog.is_some_and(|backlog| backlog.is_closing)
     }
 
     /// Records that the socket accepted `sent` bytes. `unsent` bytes remain, of which `in_memory` use memory.
@@ -196,12 +189,11 @@ mod tests {
         // The socket has accepted all previously unsent bytes, and the same amount has been queued again.
         update(&mut reading, 4 * MIB, 4 * MIB);
         update(&mut late, 0, 4 * MIB);
-        let is_closed = |(unsent, activity): &(Unsent, Arc<ConnectionActivity>)| {
-            (unsent.is_closing(), activity.eviction().now_or_never().is_some())
-        };
+        let is_closed =
+            |(_, activity): &(Unsent, Arc<ConnectionActivity>)| activity.eviction().now_or_never();
         assert_eq!(
             [&reading, &stuck, &late].map(is_closed),
-            [(false, false), (true, true), (false, false)]
+            [None, Some(Eviction::UnreadResponses), None]
         );
         assert_eq!(all.backlogs.lock().bytes, 8 * MIB);
         drop((reading, stuck));

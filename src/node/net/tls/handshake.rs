@@ -1,8 +1,7 @@
 //! TLS handshake, and the principal of the client certificate.
 //!
-//! Each step of the client has a time limit. The signature of the server takes up to several milliseconds, so it is
-//! computed on a blocking thread, for at most as many clients at once as there are cores. A thousand reconnecting
-//! clients therefore do not delay existing connections.
+//! The signature of the server takes up to several milliseconds, so it is computed on a blocking thread, for at most as
+//! many clients at once as there are cores. A thousand reconnecting clients therefore do not delay existing connections.
 
 use std::io;
 use std::sync::Arc;
@@ -22,6 +21,7 @@ use tokio::time::timeout;
 
 use super::{Socket, Tls};
 use crate::buffers::BufferPool;
+use crate::login_memory::LoginClaim;
 
 /// TLS record type of handshake messages.
 const HANDSHAKE: u8 = 0x16;
@@ -36,8 +36,8 @@ pub enum HandshakeError {
     Gone,
     #[error("client without TLS on a TLS listener (check security.protocol of the client)")]
     NotTls,
-    #[error("TLS handshake timed out after {0:?}")]
-    Slow(Duration),
+    #[error("idle for {0:?} during the TLS handshake (connections.max.idle.ms)")]
+    Idle(Duration),
     #[error("TLS handshake failed: {0}")]
     Failed(rustls::Error),
     #[error(transparent)]
@@ -71,14 +71,16 @@ impl ListenerTls {
         &self,
         stream: TcpStream,
         protocol: SecurityProtocol,
+        claim: LoginClaim,
     ) -> Result<(Tls, Option<String>), HandshakeError> {
         let identity = self.identity.load_full();
-        let session = match self.begin(&stream, &identity).await {
+        let mut received = Received { claim, bytes: 0 };
+        let session = match self.begin(&stream, &identity, &mut received).await {
             Ok(session) => session,
             Err(refused) => return Err(close_after_alert(stream, refused).await),
         };
         let mut tls = Tls::new(stream, session, self.buffers.clone());
-        if let Err(refused) = within(self.step_max, finish(&mut tls)).await {
+        if let Err(refused) = within(self.step_max, finish(&mut tls, &mut received)).await {
             // Send the TLS alert, if there is one.
             tls.flush()?;
             return Err(close_after_alert(tls.stream, refused).await);
@@ -96,8 +98,9 @@ impl ListenerTls {
         &self,
         stream: &TcpStream,
         identity: &Identity,
+        received: &mut Received,
     ) -> Result<ServerConnection, HandshakeError> {
-        let hello = within(self.step_max, hello(stream)).await?;
+        let hello = within(self.step_max, hello(stream, received)).await?;
         let permit = self
             .signers
             .clone()
@@ -114,17 +117,30 @@ impl ListenerTls {
     }
 }
 
+/// The bytes of a handshake so far. rustls may retain all of them until the handshake is complete.
+struct Received {
+    claim: LoginClaim,
+    bytes: usize,
+}
+
+impl Received {
+    fn add(&mut self, bytes: usize) {
+        self.bytes += bytes;
+        self.claim.set(self.bytes);
+    }
+}
+
 async fn within<T>(
     limit: Duration,
     step: impl Future<Output = Result<T, HandshakeError>>,
 ) -> Result<T, HandshakeError> {
     timeout(limit, step)
         .await
-        .unwrap_or(Err(HandshakeError::Slow(limit)))
+        .unwrap_or(Err(HandshakeError::Idle(limit)))
 }
 
 /// Reads the ClientHello.
-async fn hello(stream: &TcpStream) -> Result<Accepted, HandshakeError> {
+async fn hello(stream: &TcpStream, received: &mut Received) -> Result<Accepted, HandshakeError> {
     let mut first = [0];
     match stream.peek(&mut first).await? {
         0 => return Err(HandshakeError::Gone),
@@ -136,7 +152,7 @@ async fn hello(stream: &TcpStream) -> Result<Accepted, HandshakeError> {
         stream.readable().await?;
         match acceptor.read_tls(&mut Socket(stream)) {
             Ok(0) => return Err(HandshakeError::Gone),
-            Ok(_) => {}
+            Ok(bytes) => received.add(bytes),
             Err(error) if error.kind() == io::ErrorKind::WouldBlock => continue,
             Err(error) => return Err(error.into()),
         }
@@ -156,7 +172,7 @@ fn refuse(stream: &TcpStream, error: rustls::Error, mut alert: AcceptedAlert) ->
 }
 
 /// Completes the handshake.
-async fn finish(tls: &mut Tls) -> Result<(), HandshakeError> {
+async fn finish(tls: &mut Tls, received: &mut Received) -> Result<(), HandshakeError> {
     loop {
         tls.flush()?;
         if tls.session.wants_write() {
@@ -169,7 +185,7 @@ async fn finish(tls: &mut Tls) -> Result<(), HandshakeError> {
         tls.stream.readable().await?;
         match tls.session.read_tls(&mut Socket(&tls.stream)) {
             Ok(0) => return Err(HandshakeError::Gone),
-            Ok(_) => {}
+            Ok(bytes) => received.add(bytes),
             Err(error) if error.kind() == io::ErrorKind::WouldBlock => continue,
             Err(error) => return Err(error.into()),
         }

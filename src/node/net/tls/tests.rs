@@ -21,7 +21,6 @@ use tokio::runtime::Runtime;
 use crate::{NetLimits, Server};
 
 const FILE_BYTES: usize = 3 << 20;
-const STEP_MAX: Duration = Duration::from_millis(500);
 
 /// Responds to "file" with a file between two words, and echoes any other request.
 struct Echo(FileSlice);
@@ -54,6 +53,10 @@ type Stream = StreamOwned<ClientConnection, TcpStream>;
 
 impl Node {
     fn start(version: &'static SupportedProtocolVersion) -> Self {
+        Self::with_limits(version, NetLimits::default())
+    }
+
+    fn with_limits(version: &'static SupportedProtocolVersion, limits: NetLimits) -> Self {
         let certified = rcgen::generate_simple_self_signed(["localhost".to_owned()]).unwrap();
         let settings = TlsSettings {
             keystore: StoreLocation::Text {
@@ -88,10 +91,7 @@ impl Node {
             is_controller: false,
         };
         let (server, address) = runtime.block_on(async {
-            let mut server = Server::new(NetLimits {
-                login_max: STEP_MAX,
-                ..NetLimits::default()
-            });
+            let mut server = Server::new(limits);
             let address = server.bind(Arc::new(listener)).await.unwrap()[0];
             let service: Arc<dyn Service> = Arc::new(Echo(file));
             server
@@ -178,7 +178,11 @@ fn responses_arrive_whole_and_in_order() {
 
 #[test]
 fn connections_without_a_handshake_are_closed() {
-    let node = Node::start(&rustls::version::TLS13);
+    let limits = NetLimits {
+        idle_max: Duration::from_secs(3),
+        ..NetLimits::default()
+    };
+    let node = Node::with_limits(&rustls::version::TLS13, limits);
     let mut frame = node.plain();
     send(&mut frame, b"a request without TLS");
     let mut silent = node.plain();
@@ -202,4 +206,41 @@ fn connections_without_a_handshake_are_closed() {
             "{what}"
         );
     }
+}
+
+#[test]
+fn large_incomplete_handshakes_count_towards_the_login_memory() {
+    let limits = NetLimits {
+        all_login_bytes_max: 40_000,
+        ..NetLimits::default()
+    };
+    let node = Node::with_limits(&rustls::version::TLS13, limits);
+
+    // Two records with the first half of a ClientHello of 65,000 bytes.
+    let header = [0x16, 3, 1, 0x40, 0];
+    let hello = [
+        &header[..],
+        &[1, 0, 0xfd, 0xe8],
+        &[0; 16_380],
+        &header,
+        &[0; 16_384],
+    ]
+    .concat();
+    let (closed, is_closed) = std::sync::mpsc::channel();
+    for _ in 0..2 {
+        let mut stream = node.plain();
+        stream.write_all(&hello).unwrap();
+        let closed = closed.clone();
+        std::thread::spawn(move || closed.send(stream.read(&mut [0]).map_err(|error| error.kind())));
+    }
+
+    // An invalid handshake would get an alert.
+    let first = is_closed.recv().unwrap();
+    assert!(
+        matches!(first, Ok(0) | Err(std::io::ErrorKind::ConnectionReset)),
+        "{first:?}"
+    );
+    let mut stream = node.connect();
+    send(&mut stream, b"word");
+    assert_eq!(receive(&mut stream), b"word");
 }
