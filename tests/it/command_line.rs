@@ -14,6 +14,7 @@ use tempfile::TempDir;
 
 use crate::client::Client;
 use crate::cluster::until;
+use crate::records::create_topic;
 
 fn ottla(folder: &Path, arguments: &[&str]) -> Command {
     let mut command = Command::new(env!("CARGO_BIN_EXE_ottla"));
@@ -445,4 +446,42 @@ fn nodes_can_be_stopped_during_startup() {
         "{said}"
     );
     assert!(!said.contains("panicked"), "{said}");
+}
+
+#[test]
+fn a_log_collector_that_hangs_stops_no_request() {
+    let folder = folder();
+    let mut command = ottla(folder.path(), &FREE_PORTS);
+    command.env("OTTLA_LOG", "info,kafka::request::logger=debug");
+    let mut running = Running::begin(command);
+
+    // Nothing reads standard error yet. The lines of these requests exceed the pipe and the queue.
+    let mut client = running.client();
+    let long_client_id = [&10_000_i16.to_be_bytes()[..], &[b'c'; 10_000]].concat();
+    let api_versions = [&[0, 18, 0, 0, 0, 0, 0, 1][..], &long_client_id].concat();
+    for _ in 0..1000 {
+        client.send_frame(&api_versions);
+        assert!(client.receive_frame().is_some());
+    }
+    create_topic(&mut client, "new");
+
+    let stderr = BufReader::new(running.child.stderr.take().expect("a pipe"));
+    let mut lines = stderr.lines().map(|line| line.expect("a line"));
+    assert!(lines.any(|line| line.contains("log lines were dropped")));
+}
+
+#[test]
+fn a_node_stops_although_its_log_collector_hangs() {
+    let folder = folder();
+    let mut command = ottla(folder.path(), &FREE_PORTS);
+    command.env("OTTLA_LOG", "trace,kafka::request::logger=debug");
+    let running = Running::begin(command);
+    let mut client = running.client();
+    for _ in 0..1000 {
+        client.call(12, &MetadataRequest::default());
+    }
+
+    running.signal(Signal::SIGTERM);
+
+    assert_eq!(running.wait().0, Some(0));
 }

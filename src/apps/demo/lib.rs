@@ -41,7 +41,10 @@ pub struct Demo {
 pub fn run(arguments: &Demo) -> ExitCode {
     logging::init_at_level(LogFormat::Text, "error,ottla_demo=info,ottla_startup=info");
     open_file_limit::raise_open_files();
-    match try_run(arguments) {
+    let ended = try_run(arguments);
+    logging::flush();
+
+    match ended {
         Ok(()) => ExitCode::SUCCESS,
         Err(error) => {
             eprintln!("{error:#}");

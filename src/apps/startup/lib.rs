@@ -7,6 +7,7 @@ pub mod container;
 mod directories;
 pub mod kubernetes;
 mod log4j;
+mod log_output;
 mod log_rate_limit;
 pub mod logging;
 pub mod open_file_limit;

@@ -4,7 +4,9 @@
 //! changed at runtime with IncrementalAlterConfigs on a broker logger. Repeated lines are suppressed
 //! (`log_rate_limit`). Control characters are escaped, because clients choose many of the logged names.
 
-use std::{fmt, io};
+use std::io::{self, Write as _};
+use std::sync::{Arc, LazyLock};
+use std::{fmt, panic};
 
 use clap::ValueEnum;
 use ottla_api::configs::loggers;
@@ -19,7 +21,11 @@ use tracing_subscriber::reload;
 use tracing_subscriber::util::SubscriberInitExt;
 use tracing_subscriber::{Layer, Registry};
 
+use super::log_output::{EventWriter, LogOutput};
 use super::log_rate_limit::RateLimited;
+
+/// `None` if the thread could not be started. Callers then write their lines themselves.
+static OUTPUT: LazyLock<Option<Arc<LogOutput>>> = LazyLock::new(|| LogOutput::start(io::stderr()).ok());
 
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, ValueEnum)]
 pub enum LogFormat {
@@ -40,7 +46,11 @@ pub fn init_at_level(format: LogFormat, level: &str) {
     let directives = directives.unwrap_or_else(|_| level.to_owned());
     let filter = parse_filter(&loggers::with_request_logger(&directives));
     let (filter, handle) = reload::Layer::new(filter);
-    let lines = lines(format, is_terminal(), io::stderr);
+    let lines = match OUTPUT.clone() {
+        Some(output) => lines(format, is_terminal(), move || EventWriter::new(output.clone())),
+        None => lines(format, is_terminal(), io::stderr),
+    };
+
     // A second call, for example in tests, keeps the first configuration.
     if tracing_subscriber::registry()
         .with(lines.with_filter(filter))
@@ -50,7 +60,32 @@ pub fn init_at_level(format: LogFormat, level: &str) {
         loggers::install(&directives, move |directives| {
             handle.reload(parse_filter(directives)).is_ok()
         });
+        queue_panics_during_stalls();
     }
+}
+
+/// Like `eprintln!`, but blocks only briefly if standard error is stalled.
+pub fn print_line(text: &str) {
+    match &*OUTPUT {
+        Some(output) => output.print(format!("{text}\n").into_bytes()),
+        None => _ = writeln!(io::stderr(), "{text}"),
+    }
+}
+
+/// Waits briefly until the queued lines are written. Call this before the process exits.
+pub fn flush() {
+    if let Some(output) = &*OUTPUT {
+        output.flush();
+    }
+}
+
+/// The default hook writes to standard error itself, so a panic would block its thread.
+fn queue_panics_during_stalls() {
+    let default_hook = panic::take_hook();
+    panic::set_hook(Box::new(move |info| match &*OUTPUT {
+        Some(output) if output.is_stalled() => print_line(&info.to_string()),
+        _ => default_hook(info),
+    }));
 }
 
 /// Returns the layer that formats events and writes them to the writers that `open` returns.

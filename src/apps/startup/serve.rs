@@ -16,8 +16,9 @@ use ottla_broker::{Broker, Environment, Listening, NodeState, NodeStatus, open_p
 use ottla_config::{Address, BrokerConfig, Settings as _, StartError, keys};
 use ottla_offline::system_error::explain;
 use ottla_offline::{config, full_disk};
+use ottla_tasks::spawn_blocking;
 use tokio::signal::unix::{Signal, SignalKind, signal};
-use tokio::time::sleep;
+use tokio::time::{sleep, timeout};
 use tracing::{error, info, warn};
 
 use super::banner::Banner;
@@ -129,18 +130,21 @@ pub(super) fn run_with(log_format: LogFormat, start: impl FnOnce() -> Result<()>
     ottla_broker::configure_allocator();
     logging::init(log_format);
     open_file_limit::raise_open_files();
-    match start() {
+    let exit_code = match start() {
         Ok(()) => ExitCode::SUCCESS,
         Err(why) => {
             match log_format {
-                LogFormat::Text => eprintln!("{why}"),
+                LogFormat::Text => logging::print_line(&why.to_string()),
                 // In JSON format, the error is a log line as well, so programs that parse the log can read it.
                 LogFormat::Json => error!("{why}"),
             }
             kubernetes::write_termination_message(&why.to_string());
             ExitCode::FAILURE
         }
-    }
+    };
+
+    logging::flush();
+    exit_code
 }
 
 /// Runs a node until it stops. `agent` is the address of Strimzi's Kafka Agent.
@@ -201,8 +205,8 @@ async fn serve(config: Arc<BrokerConfig>, source: ConfigSource<'_>, agent: Optio
         opened = open(config.clone(), source, probes.status.clone()) => opened?,
         name = stop.next() => {
             // Exit without dropping the runtime, because threads that wait for other nodes would panic.
-            eprintln!("received {name} before the node was ready");
-            std::process::exit(EXIT_STOPPED_AT_ONCE);
+            logging::print_line(&format!("received {name} before the node was ready"));
+            exit_at_once();
         }
     };
     // The logs are open from here on, so a signal must trigger a clean shutdown that closes them.
@@ -213,7 +217,7 @@ async fn serve(config: Arc<BrokerConfig>, source: ConfigSource<'_>, agent: Optio
         name = stop.next() => {
             info!(signal = name, "shutting down; a further SIGINT stops immediately");
             close(broker, &mut stop).await;
-            std::process::exit(EXIT_STOPPED_AT_ONCE);
+            exit_at_once();
         }
     };
     if let Err(why) = ready {
@@ -223,7 +227,7 @@ async fn serve(config: Arc<BrokerConfig>, source: ConfigSource<'_>, agent: Optio
     if let Some(container) = source.container() {
         broker.create_missing_topics(&container.topics).await;
     }
-    print_banner(&config, &broker);
+    print_banner(&config, &broker).await;
     systemd::notify(systemd::READY);
     let failed = tokio::select! {
         name = stop.next() => {
@@ -250,7 +254,7 @@ async fn serve(config: Arc<BrokerConfig>, source: ConfigSource<'_>, agent: Optio
     Ok(())
 }
 
-fn print_banner(config: &BrokerConfig, broker: &Broker) {
+async fn print_banner(config: &BrokerConfig, broker: &Broker) {
     let banner = Banner {
         config,
         cluster_id: broker.cluster_id(),
@@ -259,8 +263,11 @@ fn print_banner(config: &BrokerConfig, broker: &Broker) {
         has_topics: broker.has_topics(),
         has_hints: !kubernetes::is_pod(),
     };
-    // Avoid `println!`, which panics if standard output is a file on a full disk or a closed pipe.
-    if let Err(error) = writeln!(stdout(), "{}", banner.text()) {
+    let text = banner.text();
+
+    // Avoid `println!`, which panics if standard output is a file on a full disk or a closed pipe. A pipe can also be full.
+    let printed = spawn_blocking(move || writeln!(stdout(), "{text}"));
+    if let Ok(Ok(Err(error))) = timeout(BANNER_WAIT_MAX, printed).await {
         warn!(%error, "failed to print the addresses of the node");
     }
 }
@@ -280,9 +287,14 @@ async fn close(broker: Broker, stop: &mut StopSignals) {
         () = broker.close() => info!("stopped"),
         () = stop.interrupted(first_signal) => {
             error!("stopped immediately; logs will be recovered at the next start");
-            std::process::exit(EXIT_STOPPED_AT_ONCE);
+            exit_at_once();
         }
     }
+}
+
+fn exit_at_once() -> ! {
+    logging::flush();
+    std::process::exit(EXIT_STOPPED_AT_ONCE)
 }
 
 fn full_disks(config: &BrokerConfig) -> String {
@@ -292,6 +304,8 @@ fn full_disks(config: &BrokerConfig) -> String {
 /// Signals within this interval count as one. A signal can arrive twice if it is sent to the process and to its process
 /// group, or if a wrapper process forwards it from the terminal.
 const SAME_SIGNAL: Duration = Duration::from_secs(1);
+
+const BANNER_WAIT_MAX: Duration = Duration::from_secs(1);
 
 /// Exit code that shells report for a process terminated by SIGTERM.
 const EXIT_STOPPED_AT_ONCE: i32 = 143;

@@ -8,6 +8,7 @@
 
 use std::collections::BTreeMap;
 use std::sync::OnceLock;
+use std::sync::atomic::{AtomicU64, Ordering};
 
 use parking_lot::Mutex;
 use tracing::level_filters::LevelFilter;
@@ -91,6 +92,18 @@ pub fn with_request_logger(directives: &str) -> String {
         "error,{}={REQUEST_LOGGER_LEVEL},{directives}",
         request_log::TARGET
     )
+}
+
+static DROPPED_LINES: AtomicU64 = AtomicU64::new(0);
+
+/// Counts a log line that could not be written.
+pub fn record_dropped_line() {
+    DROPPED_LINES.fetch_add(1, Ordering::Relaxed);
+}
+
+/// Returns the number of log lines that this process could not write.
+pub fn dropped_lines() -> u64 {
+    DROPPED_LINES.load(Ordering::Relaxed)
 }
 
 type Reload = Box<dyn Fn(&str) -> bool + Send + Sync>;

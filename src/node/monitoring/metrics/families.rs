@@ -477,6 +477,8 @@ families! {
         "Time that this scrape took to collect the metrics.";
     SCRAPE_ERROR Gauge "jmx_scrape_error" []
         "1 if this scrape lacks the metrics of groups, because a coordinator has not responded.";
+    DROPPED_LOG_LINES Counter "ottla_log_lines_dropped_total" []
+        "Log lines that standard error did not accept.";
     BUILD Gauge "ottla_build_info" ["version"]
         "Version of Ottla; always 1.";
 }

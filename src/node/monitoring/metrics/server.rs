@@ -66,6 +66,7 @@ pub(super) fn write(page: &mut Page<'_>, sources: &Sources) {
         self::cleaner(page, &cleaner());
     }
     page.text(&CLUSTER_ID, &node.cluster_id);
+    page.one(&DROPPED_LOG_LINES, ottla_api::configs::loggers::dropped_lines());
     page.family(&BUILD).with(&[env!("CARGO_PKG_VERSION")], 1);
 }
 

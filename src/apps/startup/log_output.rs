@@ -1,0 +1,182 @@
+//! Writes log lines to standard error on a thread of their own, so that a log collector that hangs stops no request.
+//!
+//! A caller normally waits until its line is written, so a crash loses no line. If that takes too long, callers only
+//! queue their lines until the output has recovered. Lines that exceed the queue, or cannot be written, are counted.
+//!
+//! `tracing-appender` never waits, limits the number of lines instead of their size, and prints to the blocked output
+//! when it cannot flush.
+
+use std::io::{self, Write};
+use std::mem;
+use std::sync::Arc;
+use std::thread;
+use std::time::{Duration, Instant};
+
+use ottla_api::configs::loggers;
+use parking_lot::{Condvar, Mutex};
+
+const QUEUE_BYTES_MAX: usize = 4 << 20;
+/// How long a caller waits for its line before the output counts as stalled.
+const WAIT_MAX: Duration = Duration::from_millis(100);
+/// After a stall, callers do not wait for this long. Otherwise a slow collector would delay every line.
+const RECOVERY: Duration = Duration::from_secs(10);
+const FLUSH_MAX: Duration = Duration::from_secs(1);
+
+pub struct LogOutput {
+    queue: Mutex<Queue>,
+    has_lines: Condvar,
+    has_written: Condvar,
+}
+
+struct Queue {
+    lines: Vec<Vec<u8>>,
+    bytes: usize,
+    /// Number of lines that were ever queued.
+    queued: u64,
+    /// Number of lines whose write has ended.
+    written: u64,
+    /// Whether lines were dropped since the last warning about that.
+    has_dropped: bool,
+    is_stalled: bool,
+    /// Callers wait for their lines only after this time.
+    recovered_at: Instant,
+}
+
+impl LogOutput {
+    /// Starts the thread that writes to `sink`.
+    pub fn start(sink: impl Write + Send + 'static) -> io::Result<Arc<Self>> {
+        let queue = Queue {
+            lines: Vec::new(),
+            bytes: 0,
+            queued: 0,
+            written: 0,
+            has_dropped: false,
+            is_stalled: false,
+            recovered_at: Instant::now(),
+        };
+        let output = Arc::new(Self {
+            queue: Mutex::new(queue),
+            has_lines: Condvar::new(),
+            has_written: Condvar::new(),
+        });
+
+        let writer = output.clone();
+        thread::Builder::new()
+            .name("log".to_owned())
+            .spawn(move || writer.run(sink))?;
+        Ok(output)
+    }
+
+    /// Writes complete lines, or queues them if the output is stalled.
+    pub fn print(&self, line: Vec<u8>) {
+        let mut queue = self.queue.lock();
+        if queue.bytes >= QUEUE_BYTES_MAX {
+            queue.has_dropped = true;
+            return loggers::record_dropped_line();
+        }
+
+        queue.bytes += line.len();
+        queue.lines.push(line);
+        queue.queued += 1;
+        self.has_lines.notify_one();
+
+        if !queue.is_stalled && Instant::now() >= queue.recovered_at {
+            let number = queue.queued;
+            let wait = self
+                .has_written
+                .wait_while_for(&mut queue, |queue| queue.written < number, WAIT_MAX);
+            queue.is_stalled |= wait.timed_out() && queue.written < number;
+        }
+    }
+
+    pub fn is_stalled(&self) -> bool {
+        self.queue.lock().is_stalled
+    }
+
+    /// Waits a limited time until the queued lines are written. Call this before the process exits.
+    pub fn flush(&self) {
+        let mut queue = self.queue.lock();
+        self.has_written
+            .wait_while_for(&mut queue, |queue| queue.written < queue.queued, FLUSH_MAX);
+    }
+
+    fn run(&self, mut sink: impl Write) {
+        loop {
+            let lines = self.take_lines();
+
+            // One write for each line, so that a pipe does not mix it with the output of other processes.
+            let mut has_failed = false;
+            for line in &lines {
+                if sink.write_all(line).is_err() {
+                    loggers::record_dropped_line();
+                    has_failed = true;
+                }
+            }
+
+            if self.record_written(lines.len(), has_failed) {
+                let total = loggers::dropped_lines();
+                tracing::warn!(
+                    total,
+                    "log lines were dropped, because standard error did not accept them"
+                );
+            }
+        }
+    }
+
+    fn take_lines(&self) -> Vec<Vec<u8>> {
+        let mut queue = self.queue.lock();
+        self.has_lines
+            .wait_while(&mut queue, |queue| queue.lines.is_empty());
+        queue.bytes = 0;
+        mem::take(&mut queue.lines)
+    }
+
+    /// Wakes the callers. Returns whether to warn about dropped lines.
+    fn record_written(&self, count: usize, has_failed: bool) -> bool {
+        let mut queue = self.queue.lock();
+        queue.written += count as u64;
+        queue.has_dropped |= has_failed;
+        self.has_written.notify_all();
+
+        // This thread logs the warning, so it must not wait for it. A warning that fails must not cause another one.
+        let must_warn = !has_failed && mem::take(&mut queue.has_dropped);
+        if mem::take(&mut queue.is_stalled) || must_warn {
+            queue.recovered_at = Instant::now() + RECOVERY;
+        }
+        must_warn
+    }
+}
+
+/// Collects the text of one event, and prints it on drop.
+pub struct EventWriter {
+    output: Arc<LogOutput>,
+    text: Vec<u8>,
+}
+
+impl EventWriter {
+    pub fn new(output: Arc<LogOutput>) -> Self {
+        Self {
+            output,
+            text: Vec::new(),
+        }
+    }
+}
+
+impl Write for EventWriter {
+    fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
+        self.text.write(bytes)
+    }
+
+    fn flush(&mut self) -> io::Result<()> {
+        Ok(())
+    }
+}
+
+impl Drop for EventWriter {
+    fn drop(&mut self) {
+        // A suppressed event has no text.
+        if !self.text.is_empty() {
+            self.output.print(mem::take(&mut self.text));
+        }
+    }
+}
