@@ -19,8 +19,9 @@ use crate::error::{Result, StorageError};
 use crate::producer_state::{AppendOrigin, BatchMark, Marker, ProducerEntry, ProducerError};
 use crate::segment::{Segment, SegmentLimits};
 
-/// For this long after a failed write, a sequence gap is answered with a storage error.
-const FAILED_WRITE_WINDOW_MS: u64 = 5_000;
+/// For this long after a failed write, a sequence gap of its producer is answered with a storage error. The next request
+/// of the producer starts only when the other partitions of the failed one have replicated their batches.
+const FAILED_WRITE_WINDOW_MS: u64 = 300_000;
 
 /// Headers of batches, and the bytes of these batches.
 type Batches<'a> = (&'a [BatchHeader], &'a [u8]);
@@ -101,7 +102,8 @@ impl Log {
         }
         let marker = marker_of(&batch)?;
         let mut writer = self.lock_writer();
-        self.prepare_append(&mut writer, now_ms)?;
+        self.prepare_append(&mut writer)
+            .inspect_err(|_| record_failed_write(&mut writer, &batch.header, now_ms))?;
         let checked = self.check_producer(&writer, &config, &batch.header, marker, origin);
         if follows_failed_write(&writer, &batch.header, &checked, now_ms) {
             return Err(AppendError::AfterFailedWrite);
@@ -120,7 +122,11 @@ impl Log {
             .and_then(|segment| {
                 self.write_batches(&mut writer, limits, &segment, headers, marker, &mut parts)
             })
-            .inspect_err(|_| writer.write_failed_ms = Some(now_ms))?;
+            .inspect_err(|_| record_failed_write(&mut writer, &batch.header, now_ms))?;
+
+        if !writer.failed_writes.is_empty() {
+            writer.failed_writes.remove(&batch.header.producer_id);
+        }
         Ok(self.appended(&config, &batch.header))
     }
 
@@ -143,7 +149,7 @@ impl Log {
         }
         let config = self.config.load();
         let mut writer = self.lock_writer();
-        self.prepare_append(&mut writer, now_ms)?;
+        self.prepare_append(&mut writer)?;
         // Later batches were written by a leader with a later epoch than the one that this follower knows. The follower
         // must learn about that epoch first (KAFKA-20130).
         let is_known = |header: &&BatchHeader| header.leader_epoch <= leader_epoch;
@@ -306,13 +312,12 @@ impl Log {
     }
 
     #[inline]
-    fn prepare_append(&self, writer: &mut Writer, now_ms: i64) -> Result<(), AppendError> {
+    fn prepare_append(&self, writer: &mut Writer) -> Result<(), AppendError> {
         if self.is_closed() {
             return Err(AppendError::Closed);
         }
         if self.has_outdated_checkpoints() {
-            self.lower_checkpoints(writer)
-                .inspect_err(|_| writer.write_failed_ms = Some(now_ms))?;
+            self.lower_checkpoints(writer)?;
         }
         Ok(self.disk().check()?)
     }
@@ -369,6 +374,16 @@ impl Log {
     }
 }
 
+fn record_failed_write(writer: &mut Writer, header: &BatchHeader, now_ms: i64) {
+    if header.has_producer_id() {
+        writer.failed_writes.insert(header.producer_id, now_ms);
+    }
+}
+
+pub(super) fn is_recent_failure(failed_ms: i64, now_ms: i64) -> bool {
+    now_ms.abs_diff(failed_ms) < FAILED_WRITE_WINDOW_MS
+}
+
 /// Returns whether the batch may have been in flight behind one that could not be written. It must get a storage error
 /// too, for two reasons:
 ///
@@ -381,8 +396,8 @@ fn follows_failed_write(
     checked: &Result<Option<BatchMark>, ProducerError>,
     now_ms: i64,
 ) -> bool {
-    let is_recent = |failed_ms: i64| now_ms.abs_diff(failed_ms) < FAILED_WRITE_WINDOW_MS;
-    writer.write_failed_ms.is_some_and(is_recent)
+    let failed_ms = writer.failed_writes.get(&header.producer_id);
+    failed_ms.is_some_and(|failed_ms| is_recent_failure(*failed_ms, now_ms))
         && (matches!(checked, Err(ProducerError::OutOfOrderSequence { .. }))
             || (header.base_sequence > 0 && writer.producers.get(header.producer_id).is_none()))
 }

@@ -442,7 +442,7 @@ impl UnrecoveredLog {
                 verifications: Verifications::new(seeds.1),
                 snapshot_offset: 0,
                 jitter_seed: seeds.0,
-                write_failed_ms: None,
+                failed_writes: Default::default(),
                 previous_end_offset: end_offset,
             }),
             cleaning: CompactionState::default(),

@@ -38,6 +38,7 @@ mod tiering;
 mod timestamps;
 mod truncate;
 
+use std::collections::HashMap;
 use std::ops::{DerefMut, Range, RangeInclusive};
 use std::path::PathBuf;
 use std::sync::atomic::{AtomicBool, AtomicI64, AtomicU64, Ordering};
@@ -148,8 +149,8 @@ struct Writer {
     /// Random value that determines how much earlier than `segment.ms` the log rolls, so that not all logs roll at the
     /// same time.
     jitter_seed: u64,
-    /// Time at which the leader last failed to write a batch, for example on a full disk.
-    write_failed_ms: Option<i64>,
+    /// Producers whose last batch the leader failed to write, for example on a full disk, with the time of the failure.
+    failed_writes: HashMap<i64, i64>,
     /// Log end offset at the last call of [`Log::close_unused_files`].
     previous_end_offset: i64,
 }
@@ -408,6 +409,9 @@ impl Log {
         let expiration_ms = self.config.load().producer_id_expiration_ms;
         let mut writer = self.lock_writer();
         writer.verifications.expire(now_ms, expiration_ms);
+        writer
+            .failed_writes
+            .retain(|_, failed_ms| append::is_recent_failure(*failed_ms, now_ms));
         writer.producers.expire(now_ms, expiration_ms)
     }
 

@@ -61,7 +61,7 @@ fn batches_behind_a_failed_write_get_a_storage_error_instead_of_a_sequence_error
         assert!(matches!(append(sequence, 0), Err(AppendError::Storage(_))));
         disk.clear();
         assert!(matches!(
-            append(sequence + 1, 1),
+            append(sequence + 1, 30_000),
             Err(AppendError::AfterFailedWrite)
         ));
         assert_eq!(append(sequence, 2).unwrap().first_offset, i64::from(sequence));

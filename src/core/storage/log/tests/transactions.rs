@@ -146,6 +146,21 @@ fn fenced_producers_get_an_error() {
 }
 
 #[test]
+fn producers_with_old_timestamps_survive_a_restart() {
+    let mut bench = Bench::new(LogConfig {
+        producer_id_expiration_ms: 1,
+        ..small()
+    });
+    let batch = || built(idempotent(1, 0, 0), -1, &["x"]);
+    committed(&bench.log, produce(&bench.log, batch(), 0)).unwrap();
+
+    for restart in [Bench::restart_after_kill, Bench::restart_cleanly] {
+        restart(&mut bench);
+        assert!(produce(&bench.log, batch(), 0).unwrap().duplicate);
+    }
+}
+
+#[test]
 fn silent_producers_are_forgotten() {
     let bench = Bench::new(small());
     data(&bench, 1, 0, 0, &["x"], false).unwrap();
