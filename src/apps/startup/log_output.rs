@@ -1,7 +1,7 @@
 //! Writes log lines to standard error on a thread of their own, so that a log collector that hangs stops no request.
 //!
-//! A caller normally waits until its line is written, so a crash loses no line. If that takes too long, callers only
-//! queue their lines until the output has recovered. Lines that exceed the queue, or cannot be written, are counted.
+//! A caller normally waits until its line is written, so a crash loses no line. All callers share a budget for these
+//! waits. When it is used up, they only queue their lines. Lines that exceed the queue, or cannot be written, are counted.
 //!
 //! `tracing-appender` never waits, limits the number of lines instead of their size, and prints to the blocked output
 //! when it cannot flush.
@@ -16,10 +16,9 @@ use ottla_api::configs::loggers;
 use parking_lot::{Condvar, Mutex};
 
 const QUEUE_BYTES_MAX: usize = 4 << 20;
-/// How long a caller waits for its line before the output counts as stalled.
-const WAIT_MAX: Duration = Duration::from_millis(100);
-/// After a stall, callers do not wait for this long. Otherwise a slow collector would delay every line.
-const RECOVERY: Duration = Duration::from_secs(10);
+/// Total time for which callers wait for their lines in one `BUDGET_PERIOD`.
+const WAIT_BUDGET: Duration = Duration::from_millis(100);
+const BUDGET_PERIOD: Duration = Duration::from_secs(10);
 const FLUSH_MAX: Duration = Duration::from_secs(1);
 
 pub struct LogOutput {
@@ -37,9 +36,9 @@ struct Queue {
     written: u64,
     /// Whether lines were dropped since the last warning about that.
     has_dropped: bool,
-    is_stalled: bool,
-    /// Callers wait for their lines only after this time.
-    recovered_at: Instant,
+    wait_left: Duration,
+    /// The first write that ends after this time renews the budget. An output that hangs never renews it.
+    renewal: Instant,
 }
 
 impl LogOutput {
@@ -51,8 +50,8 @@ impl LogOutput {
             queued: 0,
             written: 0,
             has_dropped: false,
-            is_stalled: false,
-            recovered_at: Instant::now(),
+            wait_left: WAIT_BUDGET,
+            renewal: Instant::now(),
         };
         let output = Arc::new(Self {
             queue: Mutex::new(queue),
@@ -67,7 +66,7 @@ impl LogOutput {
         Ok(output)
     }
 
-    /// Writes complete lines, or queues them if the output is stalled.
+    /// Writes complete lines, or queues them if the output is slow.
     pub fn print(&self, line: Vec<u8>) {
         let mut queue = self.queue.lock();
         if queue.bytes >= QUEUE_BYTES_MAX {
@@ -80,17 +79,12 @@ impl LogOutput {
         queue.queued += 1;
         self.has_lines.notify_one();
 
-        if !queue.is_stalled && Instant::now() >= queue.recovered_at {
-            let number = queue.queued;
-            let wait = self
-                .has_written
-                .wait_while_for(&mut queue, |queue| queue.written < number, WAIT_MAX);
-            queue.is_stalled |= wait.timed_out() && queue.written < number;
-        }
-    }
-
-    pub fn is_stalled(&self) -> bool {
-        self.queue.lock().is_stalled
+        let number = queue.queued;
+        let wait_max = queue.wait_left;
+        let began = Instant::now();
+        self.has_written
+            .wait_while_for(&mut queue, |queue| queue.written < number, wait_max);
+        queue.wait_left = queue.wait_left.saturating_sub(began.elapsed());
     }
 
     /// Waits a limited time until the queued lines are written. Call this before the process exits.
@@ -138,10 +132,16 @@ impl LogOutput {
         queue.has_dropped |= has_failed;
         self.has_written.notify_all();
 
-        // This thread logs the warning, so it must not wait for it. A warning that fails must not cause another one.
+        let now = Instant::now();
+        if now >= queue.renewal {
+            queue.wait_left = WAIT_BUDGET;
+            queue.renewal = now + BUDGET_PERIOD;
+        }
+
+        // A warning that fails must not cause another one. This thread logs the warning, so it must not wait for it.
         let must_warn = !has_failed && mem::take(&mut queue.has_dropped);
-        if mem::take(&mut queue.is_stalled) || must_warn {
-            queue.recovered_at = Instant::now() + RECOVERY;
+        if must_warn {
+            queue.wait_left = Duration::ZERO;
         }
         must_warn
     }

@@ -4,9 +4,11 @@
 //! changed at runtime with IncrementalAlterConfigs on a broker logger. Repeated lines are suppressed
 //! (`log_rate_limit`). Control characters are escaped, because clients choose many of the logged names.
 
+use std::backtrace::{Backtrace, BacktraceStatus};
 use std::io::{self, Write as _};
+use std::panic::{self, PanicHookInfo};
 use std::sync::{Arc, LazyLock};
-use std::{fmt, panic};
+use std::{fmt, thread};
 
 use clap::ValueEnum;
 use ottla_api::configs::loggers;
@@ -35,12 +37,13 @@ pub enum LogFormat {
     Json,
 }
 
-/// Initializes logging for the process. Call once.
+/// Initializes logging for the process of a node, including its panic messages. Call once.
 pub fn init(format: LogFormat) {
     init_at_level(format, "info");
+    panic::set_hook(Box::new(print_panic));
 }
 
-/// Like [`init`], but `level` is the default if no environment variable sets a filter.
+/// Initializes logging. `level` is the default if no environment variable sets a filter.
 pub fn init_at_level(format: LogFormat, level: &str) {
     let directives = std::env::var("OTTLA_LOG").or_else(|_| std::env::var("RUST_LOG"));
     let directives = directives.unwrap_or_else(|_| level.to_owned());
@@ -60,7 +63,6 @@ pub fn init_at_level(format: LogFormat, level: &str) {
         loggers::install(&directives, move |directives| {
             handle.reload(parse_filter(directives)).is_ok()
         });
-        queue_panics_during_stalls();
     }
 }
 
@@ -79,13 +81,18 @@ pub fn flush() {
     }
 }
 
-/// The default hook writes to standard error itself, so a panic would block its thread.
-fn queue_panics_during_stalls() {
-    let default_hook = panic::take_hook();
-    panic::set_hook(Box::new(move |info| match &*OUTPUT {
-        Some(output) if output.is_stalled() => print_line(&info.to_string()),
-        _ => default_hook(info),
-    }));
+/// Replaces the default hook, which writes to standard error itself and could block the thread forever.
+fn print_panic(info: &PanicHookInfo<'_>) {
+    let thread = thread::current();
+    let mut text = format!("thread '{}' {info}", thread.name().unwrap_or("<unnamed>"));
+
+    let backtrace = Backtrace::capture();
+    if backtrace.status() == BacktraceStatus::Captured {
+        text = format!("{text}\nstack backtrace:\n{backtrace}");
+    }
+
+    print_line(&text);
+    flush();
 }
 
 /// Returns the layer that formats events and writes them to the writers that `open` returns.
