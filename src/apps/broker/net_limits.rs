@@ -16,6 +16,8 @@ use super::machine;
 const REQUESTS_PART: usize = 4;
 /// The limit for unread responses is the available memory divided by this number.
 const UNSENT_PART: usize = 8;
+/// The limit for the unauthenticated connections of a listener is the available memory divided by this number.
+const LOGINS_PART: usize = 16;
 
 const SEND_BUFFER: Key<i32> = keys::SOCKET_SEND_BUFFER_BYTES;
 
@@ -31,6 +33,7 @@ pub(super) fn of(config: &Arc<BrokerConfig>) -> NetLimits {
             .filter(|bytes| *bytes > 0)
             .or(memory_bytes.map(|bytes| bytes / REQUESTS_PART)),
         all_unsent_bytes_max: memory_bytes.map_or(usize::MAX, |bytes| bytes / UNSENT_PART),
+        all_login_bytes_max: memory_bytes.map_or(defaults.all_login_bytes_max, |bytes| bytes / LOGINS_PART),
         admission: ConnectionLimits::default().of(&EffectiveConfig::of_file(config.clone())),
         idle_max: idle_max(config.get(keys::CONNECTIONS_MAX_IDLE_MS)),
         send_buffer_bytes: buffer_bytes(config, SEND_BUFFER),

@@ -238,3 +238,17 @@ async fn new_clients_have_time_to_authenticate_at_the_limit() {
     assert_eq!(idle.each_ref().map(is_evicted), [true, true, false, false]);
     assert_eq!(new.each_ref().map(is_evicted), [true, false]);
 }
+
+#[tokio::test(start_paused = true)]
+async fn a_flood_on_a_client_listener_does_not_interrupt_the_login_of_a_broker() {
+    let count = count(Admission {
+        open_connections_max: 100,
+        protected_listener: Some("BROKERS".to_owned()),
+        ..Admission::default()
+    });
+    let broker = with_sasl(&count, "BROKERS");
+
+    let silent = [0; 200].map(|_| with_sasl(&count, "A"));
+
+    assert!(!is_evicted(&broker) && is_evicted(&silent[0]));
+}

@@ -10,7 +10,6 @@ use ottla_base::per_core::{PerCore, cores};
 use parking_lot::Mutex;
 
 use super::limits::NetLimits;
-use super::login_memory::LoginMemory;
 use super::request_memory::RequestMemory;
 use super::unsent::UnsentResponses;
 
@@ -29,7 +28,6 @@ pub struct BufferPool {
     free: PerCore<Mutex<Free>>,
     /// Memory limit for all requests, if there is one.
     pub requests: Option<Arc<RequestMemory>>,
-    pub logins: Arc<LoginMemory>,
     pub unsent: Arc<UnsentResponses>,
 }
 
@@ -45,7 +43,6 @@ impl Default for BufferPool {
         Self {
             free: PerCore::new(1, Mutex::default),
             requests: None,
-            logins: Arc::new(LoginMemory::new(usize::MAX)),
             unsent: Arc::default(),
         }
     }
@@ -58,7 +55,6 @@ impl BufferPool {
         let requests = limits.all_request_bytes_max.map(RequestMemory::new);
         Self {
             requests: requests.map(Arc::new),
-            logins: Arc::new(LoginMemory::new(limits.all_login_bytes_max)),
             unsent: Arc::new(UnsentResponses::new(limits.all_unsent_bytes_max)),
             free: PerCore::new(cores().min(lists_max), Mutex::default),
         }

@@ -83,17 +83,15 @@ pub async fn serve<T: Transport>(
     service: Arc<dyn Service>,
     limits: Arc<NetLimits>,
     buffers: Arc<BufferPool>,
-    permit: &ConnectionPermit,
+    (permit, claim): (&ConnectionPermit, LoginClaim),
     stop: watch::Receiver<bool>,
 ) -> Closed {
     let now = Instant::now();
     let unsent = Unsent::new(buffers.unsent.clone());
     let (login, inbound) = match service.login_bytes_max(&info) {
-        Some(bytes_max) => {
-            let claim = buffers.logins.claim(&permit.activity);
-            (Some(claim), Inbound::before_login(buffers, bytes_max))
-        }
+        Some(bytes_max) => (Some(claim), Inbound::before_login(buffers, bytes_max)),
         None => {
+            drop(claim);
             permit.record_login();
             (None, Inbound::new(buffers, limits.request_bytes_max))
         }
@@ -354,13 +352,9 @@ impl<T: Transport> Connection<'_, T> {
     }
 
     fn count_login_memory(&mut self) {
-        if self.login.is_none() {
-            return;
-        }
-
-        let bytes = self.inbound.shrink() + self.held_request_bytes() + self.outbound.memory_bytes();
-        if let Some(claim) = &mut self.login {
-            claim.set(bytes);
+        if let Some(claim) = &self.login {
+            let buffer_bytes = self.inbound.shrink();
+            claim.set_buffered(buffer_bytes + self.held_request_bytes() + self.outbound.memory_bytes());
         }
     }
 

@@ -72,12 +72,16 @@ impl ConnectionActivity {
     }
 }
 
+/// Connections that must still authenticate, by id, with the time at which they were accepted.
+type Unauthenticated = BTreeMap<u64, (Instant, Arc<ConnectionActivity>)>;
+
 #[derive(Debug)]
 pub struct OpenConnections {
     began: Instant,
     next_id: u64,
-    /// Connections that must still authenticate, by id, with the time at which they were accepted.
-    unauthenticated: BTreeMap<u64, (Instant, Arc<ConnectionActivity>)>,
+    unauthenticated: Unauthenticated,
+    /// Those of the inter-broker listener are separate, so that a flood on another listener does not reach them.
+    protected_unauthenticated: Unauthenticated,
     /// Other connections that may be closed, by `sorted_ms` and id. Requests do not update this order, because that would
     /// need a lock.
     by_activity: BTreeMap<(u64, u64), Arc<ConnectionActivity>>,
@@ -91,6 +95,7 @@ impl Default for OpenConnections {
             began: Instant::now(),
             next_id: 0,
             unauthenticated: BTreeMap::new(),
+            protected_unauthenticated: BTreeMap::new(),
             by_activity: BTreeMap::new(),
             evicted: BTreeSet::new(),
         }
@@ -110,13 +115,21 @@ impl OpenConnections {
             eviction: OnceLock::new(),
             connection: AtomicWaker::new(),
         });
-        self.unauthenticated
+        self.unauthenticated_like(&activity)
             .insert(activity.id, (Instant::now(), activity.clone()));
         activity
     }
 
+    fn unauthenticated_like(&mut self, activity: &ConnectionActivity) -> &mut Unauthenticated {
+        if activity.is_protected {
+            &mut self.protected_unauthenticated
+        } else {
+            &mut self.unauthenticated
+        }
+    }
+
     pub fn record_login(&mut self, activity: &ConnectionActivity) {
-        if let Some((_, activity)) = self.unauthenticated.remove(&activity.id)
+        if let Some((_, activity)) = self.unauthenticated_like(activity).remove(&activity.id)
             && !activity.is_protected
         {
             activity.record_request(Instant::now());
@@ -133,7 +146,7 @@ impl OpenConnections {
     pub fn remove(&mut self, activity: &ConnectionActivity) {
         let sorted_ms = activity.sorted_ms.load(Ordering::Relaxed);
         self.by_activity.remove(&(sorted_ms, activity.id));
-        self.unauthenticated.remove(&activity.id);
+        self.unauthenticated_like(activity).remove(&activity.id);
         self.evicted.remove(&activity.id);
     }
 
@@ -156,8 +169,11 @@ impl OpenConnections {
 
     /// Removes the oldest unauthenticated connection, unless it is recent and there are at most `logins_max`.
     fn take_unauthenticated(&mut self, logins_max: usize) -> Option<Arc<ConnectionActivity>> {
-        let are_many = self.unauthenticated.len() > logins_max;
-        let oldest = self.unauthenticated.first_entry()?;
+        let both = [&mut self.protected_unauthenticated, &mut self.unauthenticated];
+        let larger = both.into_iter().max_by_key(|connections| connections.len())?;
+        let are_many = larger.len() > logins_max;
+
+        let oldest = larger.first_entry()?;
         let (accepted, _) = oldest.get();
         (are_many || accepted.elapsed() >= RECENT_LOGIN).then(|| oldest.remove().1)
     }

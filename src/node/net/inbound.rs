@@ -11,7 +11,6 @@ use bytes::{Buf, Bytes, BytesMut};
 use thiserror::Error;
 
 use super::buffers::BufferPool;
-use super::login_memory::UNCOUNTED_LOGIN_BYTES;
 use super::request_memory::{Claim, SHORT_REQUEST_BYTES};
 
 /// Minimum space for a read.
@@ -79,9 +78,8 @@ impl Inbound {
 
     /// Exchanges a read buffer that holds only a few bytes for one of their size. Returns the size of the buffer.
     pub fn shrink(&mut self) -> usize {
-        if self.buffer.len() <= UNCOUNTED_LOGIN_BYTES {
-            let small = BytesMut::from(&self.buffer[..]);
-            self.pool.recycle(std::mem::replace(&mut self.buffer, small));
+        if self.buffer.len() <= READ_BYTES {
+            self.buffer = BytesMut::from(&self.buffer[..]);
         }
         self.buffer.capacity()
     }
@@ -100,6 +98,9 @@ impl Inbound {
             return Ok(None);
         }
         self.buffer.advance(SIZE_BYTES);
+        if !self.is_authenticated {
+            return Ok(Some(self.take_login_frame(size)));
+        }
         if size > SHORT_FRAME_BYTES {
             let frame = self.buffer.split_to(size).freeze();
             let Some(claim) = self.claim.take() else {
@@ -114,6 +115,13 @@ impl Inbound {
         let frame = self.buffer.get(..size).map(Bytes::copy_from_slice);
         self.buffer.advance(size);
         Ok(frame)
+    }
+
+    /// Copies the frame and the remaining bytes, so that neither retains more memory than it is counted with.
+    fn take_login_frame(&mut self, size: usize) -> Bytes {
+        let frame = Bytes::copy_from_slice(&self.buffer.split_to(size));
+        self.buffer = BytesMut::from(&self.buffer[..]);
+        frame
     }
 
     /// Reserves memory for the received part of a large request of `size` bytes. Returns false if no memory is available.
@@ -175,6 +183,10 @@ impl Inbound {
     /// Returns the buffer with space for the next read. The space grows with the received part of the frame, so a large
     /// frame needs few reads and an announced size alone reserves no memory.
     pub fn read_buffer(&mut self) -> &mut BytesMut {
+        if !self.is_authenticated {
+            self.buffer.reserve(READ_BYTES);
+            return &mut self.buffer;
+        }
         if self.buffer.is_empty() && !self.buffer.try_reclaim(PREFERRED_READ_BYTES) {
             self.buffer = self.pool.take();
         }
@@ -272,6 +284,20 @@ mod tests {
             inbound.read_buffer().extend_from_slice(rest);
             assert_eq!(inbound.next_frame().unwrap().unwrap(), vec![2; 100]);
         }
+    }
+
+    #[test]
+    fn a_buffer_before_the_login_is_as_small_as_it_is_counted() {
+        let mut inbound = Inbound::before_login(Arc::default(), 1 << 20);
+        let bytes = framed(&[vec![1; 300_000], vec![2; 30_000]]);
+        for part in bytes[..320_000].chunks(READ_BYTES) {
+            inbound.read_buffer().extend_from_slice(part);
+        }
+
+        let frame = inbound.next_frame().unwrap().unwrap();
+
+        assert!(frame.is_unique());
+        assert_eq!(inbound.shrink(), 320_000 - 300_004);
     }
 
     #[test]

@@ -15,7 +15,7 @@ pub struct NetLimits {
     pub all_request_bytes_max: Option<usize>,
     /// Maximum size of the unsent responses in memory, for all connections together.
     pub all_unsent_bytes_max: usize,
-    /// Maximum size of the received bytes in memory, for all unauthenticated connections together.
+    /// Memory for all unauthenticated connections of a listener.
     pub all_login_bytes_max: usize,
     /// `connections.max.idle.ms`
     pub idle_max: Duration,
@@ -48,7 +48,7 @@ impl Default for NetLimits {
             request_bytes_max: 104_857_600,
             all_request_bytes_max: None,
             all_unsent_bytes_max: usize::MAX,
-            all_login_bytes_max: 16 << 20,
+            all_login_bytes_max: 256 << 20,
             admission: Admission::default(),
             idle_max: Duration::from_secs(600),
             slow_client_max: Duration::from_secs(30),

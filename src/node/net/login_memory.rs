@@ -1,7 +1,7 @@
-//! Memory limit for the bytes that connections have sent before they are authenticated.
+//! Memory limit for the connections of a listener that have not completed their TLS handshake or SASL authentication.
 //!
-//! These bytes do not count towards `queued.max.request.bytes`, so they never delay an authenticated client. Above the
-//! limit, the connections that have held memory longest are closed.
+//! They do not count towards `queued.max.request.bytes`, so they never delay an authenticated client. Above the limit,
+//! the oldest are closed. Each listener has its own limit, so clients cannot interrupt the logins of other nodes.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -10,9 +10,8 @@ use parking_lot::Mutex;
 
 use super::connection_eviction::{ConnectionActivity, Eviction};
 
-/// Connections with fewer bytes are not counted. A usual TLS handshake or SASL token is smaller, so any number of
-/// clients can authenticate at once.
-pub const UNCOUNTED_LOGIN_BYTES: usize = 16 << 10;
+/// Estimated size of the task and the state of a connection.
+const CONNECTION_BYTES: usize = 8 << 10;
 
 #[derive(Debug)]
 pub struct LoginMemory {
@@ -22,7 +21,7 @@ pub struct LoginMemory {
 
 #[derive(Debug, Default)]
 struct Holders {
-    /// Ids increase, so the first entry has held memory longest.
+    /// Ids increase, so the first entry is the oldest.
     by_id: BTreeMap<u64, Holder>,
     next_id: u64,
     bytes: usize,
@@ -37,8 +36,8 @@ struct Holder {
 /// The share of one connection. Released on drop.
 pub struct LoginClaim {
     memory: Arc<LoginMemory>,
-    activity: Arc<ConnectionActivity>,
-    id: Option<u64>,
+    id: u64,
+    retained_bytes: usize,
 }
 
 impl LoginMemory {
@@ -50,21 +49,27 @@ impl LoginMemory {
     }
 
     pub fn claim(self: &Arc<Self>, activity: &Arc<ConnectionActivity>) -> LoginClaim {
+        let holder = Holder {
+            bytes: CONNECTION_BYTES,
+            activity: activity.clone(),
+        };
+
+        let mut holders = self.holders.lock();
+        let id = holders.next_id;
+        holders.next_id += 1;
+        holders.bytes += holder.bytes;
+        holders.by_id.insert(id, holder);
+        holders.evict_above(self.bytes_max);
+
         LoginClaim {
             memory: self.clone(),
-            activity: activity.clone(),
-            id: None,
+            id,
+            retained_bytes: CONNECTION_BYTES,
         }
     }
 }
 
 impl Holders {
-    fn remove(&mut self, id: u64) {
-        if let Some(holder) = self.by_id.remove(&id) {
-            self.bytes -= holder.bytes;
-        }
-    }
-
     /// The last holder stays, because `sasl.server.max.receive.size` may exceed the limit.
     fn evict_above(&mut self, bytes_max: usize) {
         while self.bytes > bytes_max
@@ -78,34 +83,31 @@ impl Holders {
 }
 
 impl LoginClaim {
-    /// Records that the connection holds `bytes`. This may close other connections, or this one.
-    pub fn set(&mut self, bytes: usize) {
-        if bytes <= UNCOUNTED_LOGIN_BYTES {
-            return self.release();
-        }
-
-        let mut holders = self.memory.holders.lock();
-        let id = *self.id.get_or_insert_with(|| {
-            holders.next_id += 1;
-            holders.next_id
-        });
-        let activity = self.activity.clone();
-        holders.remove(id);
-        holders.by_id.insert(id, Holder { bytes, activity });
-        holders.bytes += bytes;
-
-        holders.evict_above(self.memory.bytes_max);
+    /// Adds memory that the connection keeps until it has authenticated, such as the state of its TLS handshake.
+    pub fn add_retained(&mut self, bytes: usize) {
+        self.retained_bytes += bytes;
+        self.set_buffered(0);
     }
 
-    fn release(&mut self) {
-        if let Some(id) = self.id.take() {
-            self.memory.holders.lock().remove(id);
+    /// Records the size of the buffered requests and responses. This may close other connections, or this one.
+    pub fn set_buffered(&self, buffered_bytes: usize) {
+        let bytes = self.retained_bytes + buffered_bytes;
+        let mut holders = self.memory.holders.lock();
+
+        // A connection without an entry is already closing.
+        if let Some(holder) = holders.by_id.get_mut(&self.id) {
+            let before = std::mem::replace(&mut holder.bytes, bytes);
+            holders.bytes = holders.bytes - before + bytes;
+            holders.evict_above(self.memory.bytes_max);
         }
     }
 }
 
 impl Drop for LoginClaim {
     fn drop(&mut self) {
-        self.release();
+        let mut holders = self.memory.holders.lock();
+        if let Some(holder) = holders.by_id.remove(&self.id) {
+            holders.bytes -= holder.bytes;
+        }
     }
 }

@@ -63,7 +63,8 @@ impl RequestMemory {
 
     /// Returns whether a request waits for memory.
     pub fn is_needed(&self) -> bool {
-        self.waiting.load(Ordering::Relaxed) > 0
+        // A connection that is throttled does not retry its claim, so it counts as waiting also when memory is free.
+        self.waiting.load(Ordering::Relaxed) > 0 && self.free_bytes.load(Ordering::Acquire) <= 0
     }
 
     /// A race can leave a wrong value until the next change. That affects only the size of reads.
@@ -208,7 +209,9 @@ mod tests {
         let mut third = memory.claim();
         assert!(!third.grow_to(1));
         assert!(third.memory_available().now_or_never().is_none());
+        assert!(memory.is_needed());
         drop(first);
+        assert!(!memory.is_needed());
         assert!(third.memory_available().now_or_never().is_some());
         assert!(third.grow_to(1));
         drop((second, third));

@@ -27,6 +27,7 @@ use super::connection::{self, Closed};
 use super::disconnect_log::DisconnectLog;
 use super::inbound::FrameError;
 use super::limits::NetLimits;
+use super::login_memory::{LoginClaim, LoginMemory};
 use super::tls::handshake::ListenerTls;
 use super::transport::{Plain, Transport};
 
@@ -149,6 +150,7 @@ impl Server {
                 count: self.counts.of(&listener).clone(),
                 listener,
                 tls: listener_tls,
+                logins: Arc::new(LoginMemory::new(self.limits.all_login_bytes_max)),
                 disconnect_log: Arc::default(),
                 limits: self.limits.clone(),
                 buffers: self.buffers.clone(),
@@ -185,6 +187,7 @@ struct Acceptor {
     listener: Arc<Listener>,
     /// TLS settings of the listener, if it has TLS.
     tls: Option<Arc<ListenerTls>>,
+    logins: Arc<LoginMemory>,
     disconnect_log: Arc<DisconnectLog>,
     limits: Arc<NetLimits>,
     count: Arc<ConnectionCount>,
@@ -285,7 +288,8 @@ impl Acceptor {
         let acceptor = self.clone();
         match self.tls.clone() {
             None => connections.spawn(async move {
-                let closed = acceptor.connect(Plain(stream), info, &permit).await;
+                let claim = acceptor.logins.claim(&permit.activity);
+                let closed = acceptor.connect(Plain(stream), info, (&permit, claim)).await;
                 acceptor
                     .disconnect_log
                     .log(&acceptor.listener.name, peer, &closed);
@@ -310,16 +314,19 @@ impl Acceptor {
         info: ConnectionInfo,
         permit: &ConnectionPermit,
     ) -> Closed {
-        let claim = self.buffers.logins.claim(&permit.activity);
+        let mut claim = self.logins.claim(&permit.activity);
         let mut stop = self.stop.clone();
         let opened = tokio::select! {
-            opened = listener_tls.open(stream, self.listener.protocol, claim) => opened,
+            opened = listener_tls.open(stream, self.listener.protocol, &mut claim) => opened,
             () = stopped(&mut stop) => return Closed::Shutdown,
             reason = permit.activity.eviction() => return reason.into(),
         };
         match opened {
-            Ok((tls, Some(principal))) => self.connect(tls, info.certified(&principal), permit).await,
-            Ok((tls, None)) => self.connect(tls, info, permit).await,
+            Ok((tls, Some(principal))) => {
+                self.connect(tls, info.certified(&principal), (permit, claim))
+                    .await
+            }
+            Ok((tls, None)) => self.connect(tls, info, (permit, claim)).await,
             Err(refused) => {
                 if refused.is_violation() {
                     self.count.record_failed_handshake(&self.listener.name);
@@ -339,12 +346,13 @@ impl Acceptor {
         &self,
         transport: T,
         info: ConnectionInfo,
-        permit: &ConnectionPermit,
+        admitted: (&ConnectionPermit, LoginClaim),
     ) -> Closed {
         let (service, limits) = (self.service.clone(), self.limits.clone());
         let (buffers, stop) = (self.buffers.clone(), self.stop.clone());
         let info = Arc::new(info);
-        let closed = connection::serve(transport, info.clone(), service, limits, buffers, permit, stop).await;
+        let closed =
+            connection::serve(transport, info.clone(), service, limits, buffers, admitted, stop).await;
         let cause = match &closed {
             Closed::Frame(FrameError::TooLarge { max, .. }) => Cause::RequestTooLarge { bytes_max: *max },
             Closed::Frame(error @ FrameError::Tls) => Cause::Tls {

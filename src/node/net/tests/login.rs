@@ -61,7 +61,7 @@ async fn unauthenticated_clients_have_a_memory_limit_of_their_own() {
         incomplete.push(stream);
     }
 
-    // Two of these tokens fit into the limit.
+    // At most two of these tokens fit into the limit.
     while incomplete.len() > 2 {
         let closing = incomplete.iter_mut().map(|stream| is_closed(stream).boxed());
         let (is_closed, index, _) = select_all(closing).await;
@@ -70,4 +70,23 @@ async fn unauthenticated_clients_have_a_memory_limit_of_their_own() {
     }
     send(&mut authenticated, &[&[b'x'; 100_000]]).await;
     assert_eq!(receive(&mut authenticated).await.len(), 100_000);
+}
+
+#[tokio::test]
+async fn silent_connections_count_towards_that_limit() {
+    let node = node(NetLimits {
+        all_login_bytes_max: 100_000,
+        ..NetLimits::default()
+    })
+    .await;
+    node.words.wants_login.store(true, Ordering::SeqCst);
+
+    let mut silent = Vec::new();
+    for _ in 0..20 {
+        silent.push(node.connect().await);
+    }
+
+    assert!(is_closed(&mut silent[0]).await);
+    send(&mut silent[19], &[b"login"]).await;
+    assert_eq!(receive(&mut silent[19]).await, b"login");
 }

@@ -28,6 +28,8 @@ const HANDSHAKE: u8 = 0x16;
 /// How long a rejected client may take to read the alert.
 const ALERT_WAIT_MAX: Duration = Duration::from_secs(1);
 const ALERT_DRAIN_BYTES_MAX: usize = 64 << 10;
+/// Estimated size of a TLS session with a partial record. rustls may also retain all bytes of the handshake.
+const SESSION_BYTES: usize = 32 << 10;
 
 /// Reason for a failed handshake.
 #[derive(Debug, Error)]
@@ -71,16 +73,16 @@ impl ListenerTls {
         &self,
         stream: TcpStream,
         protocol: SecurityProtocol,
-        claim: LoginClaim,
+        claim: &mut LoginClaim,
     ) -> Result<(Tls, Option<String>), HandshakeError> {
         let identity = self.identity.load_full();
-        let mut received = Received { claim, bytes: 0 };
-        let session = match self.begin(&stream, &identity, &mut received).await {
+        let session = match self.begin(&stream, &identity, claim).await {
             Ok(session) => session,
             Err(refused) => return Err(close_after_alert(stream, refused).await),
         };
+        claim.add_retained(SESSION_BYTES);
         let mut tls = Tls::new(stream, session, self.buffers.clone());
-        if let Err(refused) = within(self.step_max, finish(&mut tls, &mut received)).await {
+        if let Err(refused) = within(self.step_max, finish(&mut tls, claim)).await {
             // Send the TLS alert, if there is one.
             tls.flush()?;
             return Err(close_after_alert(tls.stream, refused).await);
@@ -98,9 +100,9 @@ impl ListenerTls {
         &self,
         stream: &TcpStream,
         identity: &Identity,
-        received: &mut Received,
+        claim: &mut LoginClaim,
     ) -> Result<ServerConnection, HandshakeError> {
-        let hello = within(self.step_max, hello(stream, received)).await?;
+        let hello = within(self.step_max, hello(stream, claim)).await?;
         let permit = self
             .signers
             .clone()
@@ -117,19 +119,6 @@ impl ListenerTls {
     }
 }
 
-/// The bytes of a handshake so far. rustls may retain all of them until the handshake is complete.
-struct Received {
-    claim: LoginClaim,
-    bytes: usize,
-}
-
-impl Received {
-    fn add(&mut self, bytes: usize) {
-        self.bytes += bytes;
-        self.claim.set(self.bytes);
-    }
-}
-
 async fn within<T>(
     limit: Duration,
     step: impl Future<Output = Result<T, HandshakeError>>,
@@ -140,7 +129,7 @@ async fn within<T>(
 }
 
 /// Reads the ClientHello.
-async fn hello(stream: &TcpStream, received: &mut Received) -> Result<Accepted, HandshakeError> {
+async fn hello(stream: &TcpStream, claim: &mut LoginClaim) -> Result<Accepted, HandshakeError> {
     let mut first = [0];
     match stream.peek(&mut first).await? {
         0 => return Err(HandshakeError::Gone),
@@ -152,7 +141,7 @@ async fn hello(stream: &TcpStream, received: &mut Received) -> Result<Accepted, 
         stream.readable().await?;
         match acceptor.read_tls(&mut Socket(stream)) {
             Ok(0) => return Err(HandshakeError::Gone),
-            Ok(bytes) => received.add(bytes),
+            Ok(bytes) => claim.add_retained(bytes),
             Err(error) if error.kind() == io::ErrorKind::WouldBlock => continue,
             Err(error) => return Err(error.into()),
         }
@@ -172,7 +161,7 @@ fn refuse(stream: &TcpStream, error: rustls::Error, mut alert: AcceptedAlert) ->
 }
 
 /// Completes the handshake.
-async fn finish(tls: &mut Tls, received: &mut Received) -> Result<(), HandshakeError> {
+async fn finish(tls: &mut Tls, claim: &mut LoginClaim) -> Result<(), HandshakeError> {
     loop {
         tls.flush()?;
         if tls.session.wants_write() {
@@ -185,7 +174,7 @@ async fn finish(tls: &mut Tls, received: &mut Received) -> Result<(), HandshakeE
         tls.stream.readable().await?;
         match tls.session.read_tls(&mut Socket(&tls.stream)) {
             Ok(0) => return Err(HandshakeError::Gone),
-            Ok(bytes) => received.add(bytes),
+            Ok(bytes) => claim.add_retained(bytes),
             Err(error) if error.kind() == io::ErrorKind::WouldBlock => continue,
             Err(error) => return Err(error.into()),
         }

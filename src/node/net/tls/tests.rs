@@ -211,7 +211,7 @@ fn connections_without_a_handshake_are_closed() {
 #[test]
 fn large_incomplete_handshakes_count_towards_the_login_memory() {
     let limits = NetLimits {
-        all_login_bytes_max: 40_000,
+        all_login_bytes_max: 60_000,
         ..NetLimits::default()
     };
     let node = Node::with_limits(&rustls::version::TLS13, limits);
