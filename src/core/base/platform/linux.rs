@@ -41,24 +41,29 @@ pub fn send_file(target: impl AsFd, file: &File, position: u64, len: usize) -> i
 
 /// Reads the data at `position` that is already in the page cache. Returns `WouldBlock` if none of it is cached.
 pub fn read_now(file: &File, buffer: &mut [u8], position: u64) -> io::Result<usize> {
-    preadv2(file, buffer.as_mut_ptr(), buffer.len(), position)
+    preadv2(file, buffer, position)
 }
 
 /// Like [`read_now`], for uninitialized memory. The returned number of bytes is initialized.
 pub fn read_now_uninit(file: &File, buffer: &mut [MaybeUninit<u8>], position: u64) -> io::Result<usize> {
-    preadv2(file, buffer.as_mut_ptr().cast(), buffer.len(), position)
+    preadv2(file, buffer, position)
 }
 
-/// `to` must point to `len` bytes that the caller has borrowed mutably.
+/// A type of one byte for which every value is valid.
+trait Byte {}
+
+impl Byte for u8 {}
+impl Byte for MaybeUninit<u8> {}
+
 #[allow(unsafe_code)]
-fn preadv2(file: &File, to: *mut u8, len: usize, position: u64) -> io::Result<usize> {
+fn preadv2(file: &File, buffer: &mut [impl Byte], position: u64) -> io::Result<usize> {
     let position = offset(position)?;
     let vector = libc::iovec {
-        iov_base: to.cast(),
-        iov_len: len,
+        iov_base: buffer.as_mut_ptr().cast(),
+        iov_len: size_of_val(buffer),
     };
-    // SAFETY: `vector` describes memory that only the caller can access until this function returns, and the file stays
-    // open for that time.
+    // SAFETY: `vector` describes `buffer`, which is borrowed mutably and may hold any bytes. The file stays open until
+    // this function returns.
     let read = unsafe { libc::preadv2(file.as_raw_fd(), &raw const vector, 1, position, libc::RWF_NOWAIT) };
     usize::try_from(read).map_err(|_| io::Error::last_os_error())
 }
