@@ -3,7 +3,7 @@
 //! A batch is validated on the reactor thread that received it. Most validations take microseconds, less than a handoff
 //! to another thread. If a batch decompresses to more than a limit, its validation continues on the same thread, and
 //! the runtime moves the other tasks to another thread first (`run_blocking`). Requests of a connection therefore
-//! stay in order, and nothing is decompressed twice. The codecs then yield the core to cheaper requests ([`background`]).
+//! stay in order, and nothing is decompressed twice.  This is not background work: producers wait for it.
 //!
 //! If all permits for such work are in use, the request waits for one and the validation of the batch starts again.
 //! Requests with very many elements are handled in the same way.
@@ -19,7 +19,7 @@ use std::time::{Duration, Instant};
 
 use futures::FutureExt;
 use futures::future::BoxFuture;
-use ottla_base::background;
+
 use ottla_base::per_core::cores;
 use ottla_storage::batch::{LongWork, WorkBudget};
 use ottla_tasks::run_blocking;
@@ -111,7 +111,7 @@ impl CpuPermits {
         let mut tasks = JoinSet::new();
         tasks.spawn(async move {
             let _permit = permits.acquire_owned().await;
-            run_blocking(|| background::run(work))
+            run_blocking(work)
         });
         tasks.join_next().await?.ok()
     }
@@ -183,7 +183,7 @@ impl Ctx {
 impl LongWork for &CpuPermits {
     fn run<T>(&self, work: impl FnOnce() -> T) -> Option<T> {
         let _permit = self.work.try_acquire().ok()?;
-        Some(run_blocking(|| background::run(work)))
+        Some(run_blocking(work))
     }
 }
 
@@ -199,6 +199,8 @@ fn tasks_max(cores: usize, memory_bytes: Option<usize>) -> usize {
 
 #[cfg(test)]
 mod tests {
+    use ottla_base::background;
+
     use super::*;
 
     #[tokio::test(start_paused = true)]
@@ -239,6 +241,23 @@ mod tests {
             finish.send(())
         };
         assert_eq!(tokio::join!(admin, others), (Some(Ok(())), Ok(())));
+    }
+
+    /// On a saturated core, background work gets a fifth of the time. Producers with large batches would get no more.
+    #[tokio::test(flavor = "multi_thread")]
+    async fn validation_does_not_yield_its_core() {
+        let validate = || {
+            // Longer than any turn of background work.
+            std::thread::sleep(Duration::from_millis(1));
+            background::measure_yields(background::yield_if_due).1
+        };
+
+        let permits = CpuPermits::new(None);
+        assert_eq!(LongWork::run(&&permits, validate), Some(Duration::ZERO));
+        assert_eq!(
+            permits.run_in(Pool::General, validate).await,
+            Some(Duration::ZERO)
+        );
     }
 
     /// Without this limit, a small container with many cores runs out of memory when one client per core sends batches
