@@ -13,11 +13,18 @@ LZ4, ZSTD = 3, 4
 UNKNOWN_SERVER_ERROR, NO_ERROR, INVALID_RECORD = -1, 0, 87
 FIRST, SECOND = record(0, b"a"), record(1, b"b")
 # Frame descriptors of lz4, with their checksums.
-INDEPENDENT_BLOCKS, LINKED_BLOCKS = b"\x60\x40\x82", b"\x40\x40\xc0"
+INDEPENDENT_BLOCKS, LINKED_BLOCKS, CONTENT_CHECKSUM = b"\x60\x40\x82", b"\x40\x40\xc0", b"\x64\x40\xa7"
 
 
 def lz4_frame(data, descriptor=INDEPENDENT_BLOCKS):
     return b"\x04\x22\x4d\x18" + descriptor + struct.pack("<I", len(data) | 1 << 31) + data + bytes(4)
+
+
+def lz4_frame_that_ends_with_a_match():
+    """The last byte of the second record, its number of headers, and three zeros before it are copied from the first of these zeros."""
+    literals = (FIRST + record(1, bytes(4)))[:-4]
+    block = bytes([0xF0, len(literals) - 15]) + literals + b"\x01\0\0"
+    return b"\x04\x22\x4d\x18" + INDEPENDENT_BLOCKS + struct.pack("<I", len(block)) + block + bytes(4)
 
 
 def legacy_lz4_frame(data):
@@ -56,6 +63,8 @@ def test_two_zstd_frames(ctx):
     pytest.param(lz4_frame(FIRST + SECOND, LINKED_BLOCKS), id="linked-blocks"),
     pytest.param(lz4_frame(FIRST + SECOND)[:-4], id="no-end-mark"),
     pytest.param(legacy_lz4_frame(FIRST + SECOND), id="legacy-format"),
+    pytest.param(lz4_frame(FIRST + SECOND, CONTENT_CHECKSUM)[:-1] + b"\x80", id="no-content-checksum"),
+    pytest.param(lz4_frame_that_ends_with_a_match(), id="no-last-literals"),
 ])
 def test_unreadable_lz4_frame(ctx, frame):
     """The broker rejects a frame that the Java consumer cannot read."""
