@@ -6,17 +6,29 @@ use ottla_security::sasl::plain::Users;
 use ottla_security::sasl::scram::ClientFirst;
 use ottla_security::scram::{Credential, Mechanism};
 
+#[path = "../changes.rs"]
+mod changes;
+
+const PLAIN: &[u8] = b"alice\0alice\0wrong";
+const FIRST: &[u8] = b"n,a=alice,n=alice,r=abc,tokenauth=true";
+/// The proof has the right length.
+const LAST: &[u8] = b"c=bixhPWFsaWNlLA==,r=abcdef,p=AAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAA=";
+
 fuzz_target!(|data: &[u8]| {
-    let users: Users = [("alice", "0a8f3e5c2b7d4961")].into_iter().collect();
-    assert!(users.check(data).is_err());
-    // In some runs the first message is valid, so that the fuzzer also reaches the check of the last one.
-    let (first, last) = match data.split_first() {
-        Some((0, last)) => (&b"n,,n=alice,r=abc"[..], last),
-        _ => data.split_at(data.len() / 2),
+    let [form, input @ ..] = data else { return };
+    let changed = |message: &[u8]| match form & 7 {
+        0 => input.to_vec(),
+        _ => changes::changed(message, input),
     };
-    if let Ok(first) = ClientFirst::read(first) {
-        let credential = Credential::unknown_user_credential(first.user(), Mechanism::Sha256, b"secret");
-        let (exchange, _) = first.challenge(credential, "def");
-        assert!(exchange.finish(last).is_err());
+
+    let users: Users = [("alice", "0a8f3e5c2b7d4961")].into_iter().collect();
+    assert!(users.check(&changed(PLAIN)).is_err());
+
+    for (first, last) in [(changed(FIRST), LAST.to_vec()), (FIRST.to_vec(), changed(LAST))] {
+        if let Ok(first) = ClientFirst::read(&first) {
+            let credential = Credential::unknown_user_credential(first.user(), Mechanism::Sha256, b"secret");
+            let (exchange, _) = first.challenge(credential, "def");
+            assert!(exchange.finish(&last).is_err());
+        }
     }
 });

@@ -4,6 +4,7 @@ mod access;
 mod attacks;
 mod audit;
 mod balance;
+mod changed_logins;
 mod clients;
 mod cluster;
 mod connect;

@@ -16,7 +16,7 @@ use super::{Browser, HERE, HttpResponse};
 use crate::node::Node;
 use crate::oauth::Signer;
 
-struct Provider {
+pub(super) struct Provider {
     issuer: String,
     signer: Signer,
     /// PKCE challenge of the current login, and the token for it.
@@ -24,7 +24,7 @@ struct Provider {
 }
 
 impl Provider {
-    fn start() -> (Arc<Self>, Node) {
+    pub(super) fn start() -> (Arc<Self>, Node) {
         let listener = TcpListener::bind("127.0.0.1:0").unwrap();
         let provider = Arc::new(Self {
             issuer: format!("http://{}", listener.local_addr().unwrap()),
@@ -78,7 +78,7 @@ impl Provider {
     }
 
     /// Starts a login and returns its callback. `token` receives valid claims and returns the ID token.
-    fn authorize(&self, page: &mut Browser, token: impl Fn(Value) -> String) -> String {
+    pub(super) fn authorize(&self, page: &mut Browser, token: impl Fn(Value) -> String) -> String {
         let started = page.post("login/oidc", &json!({"return_to": "#/topics"})).json();
         let (_, query) = started["url"].as_str().unwrap().split_once('?').unwrap();
         let query = parameters(query);
@@ -88,7 +88,7 @@ impl Provider {
         format!("login/callback?code=c&state={}", query["state"])
     }
 
-    fn sign(&self, claims: &Value) -> String {
+    pub(super) fn sign(&self, claims: &Value) -> String {
         self.signer.token("subject", 600, claims)
     }
 }

@@ -24,6 +24,7 @@ mod trust;
 
 pub use identity::{Identity, ReplacementError, TrustError, UnmappedName};
 use rustls::crypto::CryptoProvider;
+pub use trust::{Trust, check_name};
 
 /// The cryptography provider for all TLS connections.
 #[expect(
