@@ -165,7 +165,7 @@ pub const TOPIC: &str = "orders.completed.v1";
 
 fn commit_record(group: u64, partition: u64, number: u64, now_ms: i64) -> Record {
     let key = OffsetCommitKey {
-        group: group_name(group),
+        group: group_name(group).into(),
         topic: TOPIC.to_owned(),
         partition: partition as i32,
     };

@@ -40,8 +40,8 @@ const NAME_BYTES_MAX: usize = 256;
 /// Time after which a table forgets an entry.
 const DAY_MS: i64 = 24 * 60 * 60 * 1000;
 
-/// Returns the first [`NAME_BYTES_MAX`] bytes of a text, without splitting a character.
-fn shortened(text: &str) -> &str {
+/// Returns the first `NAME_BYTES_MAX` bytes of a text, without splitting a character.
+pub fn shortened(text: &str) -> &str {
     &text[..text.floor_char_boundary(NAME_BYTES_MAX)]
 }
 

@@ -8,7 +8,12 @@ pub fn partition_of_key(key: &[u8], partitions: usize) -> i32 {
 
 /// Returns the result of Java's `String.hashCode`.
 pub fn java_hash_code(text: &str) -> i32 {
-    text.encode_utf16().fold(0, |hash: i32, unit| {
+    extend_java_hash_code(0, text)
+}
+
+/// Returns the hash code of a string that consists of a prefix with this hash code, and `text`.
+pub fn extend_java_hash_code(prefix: i32, text: &str) -> i32 {
+    text.encode_utf16().fold(prefix, |hash, unit| {
         hash.wrapping_mul(31).wrapping_add(i32::from(unit))
     })
 }

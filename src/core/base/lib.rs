@@ -18,6 +18,7 @@ pub mod per_core;
 pub mod platform;
 pub mod poison;
 pub mod process;
+pub mod quote;
 pub mod retry;
 pub mod schema;
 pub mod share;

@@ -3,6 +3,7 @@
 //! Topic names are used in directory names, which limit their length and characters.
 
 use crate::limits::TOPIC_NAME_LENGTH_MAX;
+use crate::quote;
 
 /// Returns why a topic name is invalid, as a message for the client, or `None` if it is valid.
 pub fn problem(name: &str) -> Option<String> {
@@ -15,7 +16,8 @@ pub fn problem(name: &str) -> Option<String> {
     }
     if name.len() > TOPIC_NAME_LENGTH_MAX {
         return Some(format!(
-            "Topic name is invalid: the length of '{name}' is longer than the max allowed length {TOPIC_NAME_LENGTH_MAX}"
+            "Topic name is invalid: the length of '{}' is longer than the max allowed length {TOPIC_NAME_LENGTH_MAX}",
+            quote::name(name)
         ));
     }
     if !name.chars().all(is_legal) {

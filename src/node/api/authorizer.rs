@@ -80,11 +80,14 @@ impl Authorizer {
     }
 }
 
+/// A request can cause a line for each of its elements, and each line repeats the principal.
+const LOGGED_PRINCIPAL_BYTES_MAX: usize = 512;
+
 /// Logs an authorization decision if the log level is enabled.
 macro_rules! log_decision {
     ($level:ident, $ctx:ident, $operation:ident, $resource:ident, $name:ident, $decision:ident) => {
         tracing::$level!(
-            principal = %principal(&$ctx.connection),
+            principal = %ottla_base::quote::at_most(principal(&$ctx.connection), LOGGED_PRINCIPAL_BYTES_MAX),
             host = %java_text($ctx.connection.peer_addr.ip().to_canonical()),
             operation = ?$operation,
             resource = ?$resource,
@@ -102,7 +105,7 @@ fn principal(connection: &ConnectionInfo) -> &Arc<str> {
 }
 
 impl Ctx {
-    /// Returns whether the client has this permission. Denials are logged, and listed as refusals.
+    /// Returns whether the client has this permission. Denials are logged and listed as refusals, once per request.
     pub fn authorize(&self, operation: Operation, resource: Resource, name: &str) -> bool {
         match &self.node.authorizer {
             None => true,
@@ -111,7 +114,7 @@ impl Ctx {
                 let is_allowed = decision.is_allowed();
                 if is_allowed {
                     log_decision!(debug, self, operation, resource, name, decision)
-                } else {
+                } else if self.denials.is_new(operation, resource, name) {
                     self.record_denial(operation, resource, name);
                     log_decision!(info, self, operation, resource, name, decision)
                 }

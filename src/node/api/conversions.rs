@@ -2,15 +2,15 @@
 
 use kafka_protocol::messages::{BrokerId, TopicName};
 use kafka_protocol::protocol::StrBytes;
-use ottla_base::ErrorCode;
+use ottla_base::{ErrorCode, quote};
 
 pub fn text(text: impl Into<String>) -> StrBytes {
     StrBytes::from_string(text.into())
 }
 
-/// Returns an error message, or `None` for an empty string.
+/// Returns an error message, or `None` for an empty string. A long one is [`shortened`].
 pub fn message(text: &str) -> Option<StrBytes> {
-    (!text.is_empty()).then(|| StrBytes::from_string(text.to_owned()))
+    (!text.is_empty()).then(|| StrBytes::from_string(shortened(text)))
 }
 
 /// The default message of an error; `None` for success.
@@ -19,12 +19,9 @@ pub fn error_message(error: ErrorCode) -> Option<StrBytes> {
 }
 
 /// Shortens a message that may quote the client's input. A string of more than 32,767 bytes cannot be encoded.
-pub fn shortened(mut message: String) -> String {
-    const CHARS_MAX: usize = 4000;
-    if let Some((end, _)) = message.char_indices().nth(CHARS_MAX) {
-        message.replace_range(end.., "...");
-    }
-    message
+pub fn shortened(message: impl AsRef<str>) -> String {
+    const BYTES_MAX: usize = 4000;
+    quote::at_most(message.as_ref(), BYTES_MAX).into_owned()
 }
 
 pub fn topic_name(name: &str) -> TopicName {

@@ -37,6 +37,7 @@ use super::share::ShareFetchState;
 use super::telemetry::PatternCache;
 use super::throttle::Usage;
 use super::topics::auto_create::AutoCreations;
+use crate::denials::Denials;
 
 /// State of the node that is available to handlers. Built once by `broker`.
 pub struct Node {
@@ -141,6 +142,7 @@ pub struct Ctx {
     pub connection: Arc<ConnectionInfo>,
     /// Resources that the request has used so far; `None` if no quota is set.
     pub usage: Option<Arc<Usage>>,
+    pub(crate) denials: Denials,
 }
 
 impl Ctx {

@@ -220,6 +220,7 @@ fn context(
         },
         connection: connection.clone(),
         usage: None,
+        denials: Default::default(),
     }
 }
 

@@ -34,6 +34,7 @@ impl Ctx {
             client_id: None,
             connection: Arc::new(connection),
             usage: None,
+            denials: Default::default(),
         }
     }
 }

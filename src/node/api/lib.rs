@@ -15,6 +15,7 @@ pub mod client_failover;
 mod conversions;
 pub mod cpu_permits;
 mod ctx;
+mod denials;
 pub mod dispatch;
 pub mod elections;
 pub mod endpoints;

@@ -1,13 +1,36 @@
 //! Topic identifiers in requests and responses.
 
+use std::hash::{Hash, Hasher};
+use std::ptr;
+
 use kafka_protocol::protocol::StrBytes;
 use ottla_base::Uuid;
 
 /// A topic as identified by the request: by name in older versions, by id in newer ones (KIP-516).
-#[derive(Clone, Debug, PartialEq, Eq, Hash)]
+#[derive(Clone, Debug, Eq)]
 pub enum TopicKey {
     Name(StrBytes),
     Id(Uuid),
+}
+
+impl PartialEq for TopicKey {
+    fn eq(&self, other: &Self) -> bool {
+        match (self, other) {
+            // The partitions of a topic share its name, which can have 32 KiB. Handlers compare each with the previous one.
+            (Self::Name(one), Self::Name(other)) => ptr::eq(one.as_str(), other.as_str()) || one == other,
+            (Self::Id(one), Self::Id(other)) => one == other,
+            _ => false,
+        }
+    }
+}
+
+impl Hash for TopicKey {
+    fn hash<H: Hasher>(&self, state: &mut H) {
+        match self {
+            Self::Name(name) => name.hash(state),
+            Self::Id(id) => id.hash(state),
+        }
+    }
 }
 
 /// A partition as identified by the request.

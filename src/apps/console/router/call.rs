@@ -108,10 +108,8 @@ impl Call {
             let why = "This node is only a controller. Use the console of a broker.";
             return Err(Error::new(Code::Unavailable, why));
         }
-        let ctx = Ctx {
-            client_id: Some(CLIENT_ID.into()),
-            ..Ctx::inside(&state.node, &user.principal, (request.caller.address, 0).into())
-        };
+        let mut ctx = Ctx::inside(&state.node, &user.principal, (request.caller.address, 0).into());
+        ctx.client_id = Some(CLIENT_ID.into());
         let transport = UserTransport::new(
             request.guarded.brokers.clone(),
             ctx.clone(),

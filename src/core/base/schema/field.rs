@@ -1,5 +1,7 @@
 //! Serialization of the field types.
 
+use std::sync::Arc;
+
 use bytes::Bytes;
 
 use super::{Reader, Schema, SchemaError, Writer};
@@ -137,6 +139,17 @@ macro_rules! never_null {
 
 impl Field for String {
     never_null!();
+}
+
+/// A string that many records share.
+impl Field for Arc<str> {
+    fn read(reader: &mut Reader<'_>, layout: Layout) -> Result<Self, SchemaError> {
+        String::read(reader, layout).map(Self::from)
+    }
+
+    fn write(&self, writer: &mut Writer, layout: Layout) -> Result<(), SchemaError> {
+        writer.nullable_string(Some(&**self), layout)
+    }
 }
 
 impl NullableField for String {

@@ -3,6 +3,8 @@
 //! Fields have Kafka's names (the Rust names in camel case) and are in schema order. Fields that the version does not
 //! have, and tagged fields with default values, are omitted. Ids are in Kafka's text form, bytes in base64.
 
+use std::sync::Arc;
+
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
 use bytes::Bytes;
@@ -110,6 +112,12 @@ impl Json for Uuid {
 }
 
 impl Json for String {
+    fn write_json(&self, out: &mut String, _: Layout) {
+        quote(self, out);
+    }
+}
+
+impl Json for Arc<str> {
     fn write_json(&self, out: &mut String, _: Layout) {
         quote(self, out);
     }

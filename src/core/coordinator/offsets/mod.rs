@@ -4,6 +4,8 @@
 mod expiry;
 mod store;
 
+use std::sync::Arc;
+
 use ottla_base::{ErrorCode, Uuid};
 
 use crate::classic::{ClassicGroup, State};
@@ -44,12 +46,14 @@ impl GroupShard {
             };
             return Outcome::respond(token, Response::Failed(error));
         }
+
+        let group: Arc<str> = request.group_id.as_str().into();
         let mut records = Vec::new();
         let mut results = Vec::with_capacity(request.topics.len());
         for topic in std::mem::take(&mut request.topics) {
             let commit = |partition: &CommitPartition| {
                 let error = self
-                    .commit_record(&request, &topic, partition, now)
+                    .commit_record(&request, &group, &topic, partition, now)
                     .map(|record| records.push(record));
                 (partition.partition, error.err().unwrap_or(ErrorCode::None))
             };
@@ -112,6 +116,7 @@ impl GroupShard {
     fn commit_record(
         &self,
         request: &CommitOffsets,
+        group: &Arc<str>,
         topic: &CommitTopic,
         partition: &CommitPartition,
         now: Now,
@@ -121,7 +126,7 @@ impl GroupShard {
             return Err(ErrorCode::OffsetMetadataTooLarge);
         }
         let key = OffsetCommitKey {
-            group: request.group_id.clone(),
+            group: group.clone(),
             topic: topic.name.clone(),
             partition: partition.partition,
         };
@@ -156,14 +161,16 @@ impl GroupShard {
 
     fn fetched_offsets(&self, request: FetchOffsets) -> Vec<FetchedTopic> {
         let group = request.group_id.as_str();
+        let offsets = self.offsets.of_group(group).filter(|_| self.has_group(group));
+        let unstable = request.require_stable.then(|| self.offsets.unstable(group));
+
         let is_unstable = |topic: &str, partition: i32| {
-            request.require_stable && self.offsets.is_unstable(group, topic, partition)
+            unstable
+                .as_ref()
+                .is_some_and(|unstable| unstable.contains(topic, partition))
         };
         let fetch = |topic: &str, topic_id: Uuid, partition: i32| {
-            let committed = self
-                .offsets
-                .get(group, topic, partition)
-                .filter(|_| self.has_group(group));
+            let committed = offsets.and_then(|topics| topics.get(topic)?.get(&partition));
             match committed {
                 _ if is_unstable(topic, partition) => no_offset(partition, ErrorCode::UnstableOffsetCommit),
                 Some(committed) if is_of_topic(committed, topic_id) => fetched(partition, committed),
@@ -265,7 +272,7 @@ impl GroupShard {
     /// Creates a classic group without members, unless a group has this id.
     fn create_simple_group(&mut self, id: &str, now: Now) {
         if !self.has_group(id) {
-            let id: std::sync::Arc<str> = id.into();
+            let id: Arc<str> = id.into();
             self.groups.insert(id.clone(), ClassicGroup::new(id, now.wall_ms));
         }
     }

@@ -1,8 +1,10 @@
 //! Committed offsets, including pending offsets of open transactions.
 
 use std::collections::{BTreeMap, BTreeSet, HashMap};
+use std::sync::Arc;
 
 use ottla_base::Uuid;
+use ottla_base::limits::TOPIC_NAME_LENGTH_MAX;
 
 use crate::records::{OffsetCommitKey, OffsetCommitValue, Record};
 
@@ -36,14 +38,26 @@ impl Committed {
 
 pub(crate) type Partitions = BTreeMap<i32, Committed>;
 pub(crate) type Topics = BTreeMap<String, Partitions>;
+type OpenOffsets = BTreeMap<(String, i32), BTreeSet<i64>>;
 
 #[derive(Debug, Default)]
 pub(crate) struct OffsetStore {
-    by_group: HashMap<String, Topics>,
+    by_group: HashMap<Arc<str>, Topics>,
     /// Offsets by producer id that take effect when the producer's transaction commits.
-    pending: HashMap<i64, HashMap<String, Topics>>,
+    pending: HashMap<i64, HashMap<Arc<str>, Topics>>,
     /// Producers with pending offsets, by group, topic and partition.
-    open: HashMap<String, BTreeMap<(String, i32), BTreeSet<i64>>>,
+    open: HashMap<Arc<str>, OpenOffsets>,
+}
+
+/// The partitions of a group whose offsets an open transaction may change.
+pub(crate) struct Unstable<'a>(Option<&'a OpenOffsets>);
+
+impl Unstable<'_> {
+    pub fn contains(&self, topic: &str, partition: i32) -> bool {
+        // Only existing topics have offsets. A longer name must not be copied for each partition of a request.
+        let open = self.0.filter(|_| topic.len() <= TOPIC_NAME_LENGTH_MAX);
+        open.is_some_and(|partitions| partitions.contains_key(&(topic.to_owned(), partition)))
+    }
 }
 
 impl OffsetStore {
@@ -66,8 +80,11 @@ impl OffsetStore {
 
     /// Returns whether an open transaction may change the offset of the partition.
     pub fn is_unstable(&self, group: &str, topic: &str, partition: i32) -> bool {
-        let open = self.open.get(group);
-        open.is_some_and(|partitions| partitions.contains_key(&(topic.to_owned(), partition)))
+        self.unstable(group).contains(topic, partition)
+    }
+
+    pub fn unstable(&self, group: &str) -> Unstable<'_> {
+        Unstable(self.open.get(group))
     }
 
     pub fn has_open_transactions(&self, group: &str) -> bool {
@@ -144,7 +161,7 @@ impl OffsetStore {
         for (group, topics) in stores.flatten() {
             for (partition, committed) in topics.get(name).into_iter().flatten() {
                 if committed.topic_id.is_nil() || committed.topic_id == topic_id {
-                    keys.insert((group.as_str(), *partition));
+                    keys.insert((&**group, *partition));
                 }
             }
         }
@@ -178,7 +195,7 @@ impl OffsetStore {
 
 pub(crate) fn tombstone(group: &str, topic: &str, partition: i32) -> Record {
     let key = OffsetCommitKey {
-        group: group.to_owned(),
+        group: group.into(),
         topic: topic.to_owned(),
         partition,
     };
@@ -186,8 +203,8 @@ pub(crate) fn tombstone(group: &str, topic: &str, partition: i32) -> Record {
 }
 
 fn put(
-    groups: &mut HashMap<String, Topics>,
-    group: String,
+    groups: &mut HashMap<Arc<str>, Topics>,
+    group: Arc<str>,
     topic: String,
     partition: i32,
     committed: Committed,
@@ -201,7 +218,7 @@ fn put(
 }
 
 /// Removes an offset, and the maps that become empty.
-fn remove(groups: &mut HashMap<String, Topics>, group: &str, topic: &str, partition: i32) {
+fn remove(groups: &mut HashMap<Arc<str>, Topics>, group: &str, topic: &str, partition: i32) {
     let Some(topics) = groups.get_mut(group) else {
         return;
     };

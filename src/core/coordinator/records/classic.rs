@@ -1,5 +1,7 @@
 //! Records of committed offsets and classic groups: types 0, 1 and 2.
 
+use std::sync::Arc;
+
 use bytes::Bytes;
 use ottla_base::{Uuid, record_schema};
 
@@ -10,7 +12,7 @@ record_schema! {
     }
 
     pub struct OffsetCommitKey: versions 0..=0 {
-        group: String;
+        group: Arc<str>;
         topic: String;
         partition: i32;
     }

@@ -1,5 +1,7 @@
 //! Records of `__share_group_state`: snapshots of the state of a share partition, and updates since the last snapshot.
 
+use std::sync::Arc;
+
 use ottla_base::schema::{Reader, Schema};
 pub use ottla_base::share::StateBatch;
 use ottla_base::{Uuid, record_schema};
@@ -12,7 +14,7 @@ const UPDATE: i16 = 1;
 record_schema! {
     /// Key of a share partition: group, topic and partition.
     pub struct ShareStateKey: versions 0..=0 {
-        group_id: String;
+        group_id: Arc<str>;
         topic_id: Uuid;
         partition: i32;
     }

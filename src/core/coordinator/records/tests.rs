@@ -31,7 +31,7 @@ fn an_offset_commit_with_a_topic_id() {
         panic!("{record:?}")
     };
     assert_eq!(
-        (key.group.as_str(), key.topic.as_str(), key.partition),
+        (&*key.group, key.topic.as_str(), key.partition),
         ("g-classic", "seg", 0)
     );
     assert_eq!(

@@ -175,7 +175,7 @@ fn start_deletion(group: &ShareGroup, names: Vec<String>, topics: &Topics) -> Re
             deleted.insert(topic, initialized.partitions);
         } else if states.deleting.contains(&topic) {
             // An earlier deletion has not completed, so it is repeated.
-            deleted.insert(topic, all_of(topic, topics));
+            deleted.entry(topic).or_insert_with(|| all_of(topic, topics));
         } else {
             nothing.push(NothingToDelete {
                 topic: name,

@@ -120,7 +120,7 @@ fn command(args: &Args<'_>) -> Command {
     let parts: Vec<&str> = args.name().split('/').collect();
     Command::OfPartition(PartitionCommand {
         key: ShareStateKey {
-            group_id: parts[0].to_owned(),
+            group_id: parts[0].into(),
             topic_id: Uuid::from_u128(parts[1].parse().expect("a number")),
             partition: parts[2].parse().expect("a number"),
         },

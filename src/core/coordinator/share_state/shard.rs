@@ -3,7 +3,7 @@
 //! Each state executes one step at a time: while its record is being written, further requests for it are queued. Each
 //! step is therefore based on the committed state, and a failed write has no effect.
 
-use std::collections::{BTreeMap, BTreeSet, HashMap, VecDeque};
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::sync::Arc;
 
 use ottla_base::{ErrorCode, Uuid};
@@ -41,7 +41,7 @@ pub struct ShareStateShard {
     config: ShareStateConfig,
     states: BTreeMap<Key, PartitionState>,
     /// States whose records are being written, with the requests that wait for each.
-    writing: HashMap<Key, VecDeque<DeferredRequest<PartitionCommand>>>,
+    writing: BTreeMap<Key, VecDeque<DeferredRequest<PartitionCommand>>>,
     /// Queued requests that can be executed now.
     ready: Waiting,
     /// Offset of the last tombstone in the log.
@@ -53,7 +53,7 @@ impl ShareStateShard {
         Self {
             config,
             states: BTreeMap::new(),
-            writing: HashMap::new(),
+            writing: BTreeMap::new(),
             ready: VecDeque::new(),
             deleted_at: None,
         }
@@ -203,12 +203,12 @@ fn check(state: Option<&PartitionState>, operation: &StateOperation) -> Result<(
 }
 
 fn key_of(key: &ShareStateKey) -> Key {
-    (key.group_id.as_str().into(), key.topic_id, key.partition)
+    (key.group_id.clone(), key.topic_id, key.partition)
 }
 
 fn record_key((group_id, topic_id, partition): &Key) -> ShareStateKey {
     ShareStateKey {
-        group_id: group_id.to_string(),
+        group_id: group_id.clone(),
         topic_id: *topic_id,
         partition: *partition,
     }
@@ -323,7 +323,7 @@ impl Machine for ShareStateShard {
     }
 
     fn unloaded(&mut self) -> Vec<(Token, Response)> {
-        let deferred = self.writing.drain().flat_map(|(_, waiting)| waiting);
+        let deferred = std::mem::take(&mut self.writing).into_values().flatten();
         let ready = self.ready.drain(..).map(|(_, token)| token);
         deferred
             .map(|deferred| deferred.token)

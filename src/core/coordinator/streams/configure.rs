@@ -20,6 +20,9 @@ const NAMES_SHOWN_MAX: usize = 3;
 /// limited to 1 MB by default: 12 bytes per task, and 4 to 8 more per standby replica. Even a small topology can have
 /// many tasks, because each subtopology may read the same topic with thousands of partitions.
 const TASKS_MAX: i64 = 50_000;
+/// Maximum length of the subtopology ids of all tasks together, because each lookup of a task hashes the id. Kafka
+/// Streams uses numbers as ids.
+const TASK_ID_BYTES_MAX: i64 = 100 * TASKS_MAX;
 
 #[derive(Debug, Default, PartialEq)]
 pub struct Configured {
@@ -114,11 +117,7 @@ impl Counting<'_> {
             self.decided
                 .extend(changelogs.map(|topic| (topic.name.clone(), widest)));
         }
-        let count: i64 = tasks.values().map(|count| i64::from(*count)).sum();
-        if count > TASKS_MAX {
-            let message = format!("The application has {count} tasks; a group can have at most {TASKS_MAX}.");
-            return Err(HeartbeatError::topology(message).into());
-        }
+        check_task_count(&tasks)?;
         let mut configured = Configured {
             tasks,
             partitions: self.decided,
@@ -263,6 +262,24 @@ impl Counting<'_> {
             .map(|name| (name.to_owned(), common))
             .collect())
     }
+}
+
+fn check_task_count(tasks: &BTreeMap<String, i32>) -> Result<(), HeartbeatError> {
+    let count: i64 = tasks.values().map(|count| i64::from(*count)).sum();
+    if count > TASKS_MAX {
+        let message = format!("The application has {count} tasks; a group can have at most {TASKS_MAX}.");
+        return Err(HeartbeatError::topology(message));
+    }
+
+    let id_bytes: i64 = tasks
+        .iter()
+        .map(|(id, count)| id.len() as i64 * i64::from(*count))
+        .sum();
+    if id_bytes > TASK_ID_BYTES_MAX {
+        let message = format!("The subtopology ids are too long for {count} tasks.");
+        return Err(HeartbeatError::topology(message));
+    }
+    Ok(())
 }
 
 /// The repartition topics of all subtopologies.

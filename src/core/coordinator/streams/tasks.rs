@@ -1,14 +1,31 @@
 //! Tasks and their assignment to members. A task processes one partition of the inputs of a subtopology.
 
+use std::cmp::Ordering;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use crate::records::{AssignedTasks, TaskIds};
 
-#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
+#[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub struct TaskId {
     pub subtopology: Arc<str>,
     pub partition: i32,
+}
+
+impl Ord for TaskId {
+    fn cmp(&self, other: &Self) -> Ordering {
+        // The tasks of a subtopology usually share its id, which can have 32 KiB.
+        if Arc::ptr_eq(&self.subtopology, &other.subtopology) {
+            return self.partition.cmp(&other.partition);
+        }
+        (&self.subtopology, self.partition).cmp(&(&other.subtopology, other.partition))
+    }
+}
+
+impl PartialOrd for TaskId {
+    fn partial_cmp(&self, other: &Self) -> Option<Ordering> {
+        Some(self.cmp(other))
+    }
 }
 
 pub type Tasks = BTreeSet<TaskId>;
@@ -68,15 +85,22 @@ impl OwnedTasks {
 }
 
 pub fn from_record(all: Vec<TaskIds>) -> Tasks {
-    let mut tasks = Tasks::new();
+    let mut by_subtopology: BTreeMap<Arc<str>, BTreeSet<i32>> = BTreeMap::new();
     for ids in all {
-        let subtopology: Arc<str> = ids.subtopology_id.into();
-        tasks.extend(ids.partitions.into_iter().map(|partition| TaskId {
+        by_subtopology
+            .entry(ids.subtopology_id.into())
+            .or_default()
+            .extend(ids.partitions);
+    }
+
+    // In sorted order, only the first task of each subtopology needs a comparison of the ids.
+    let tasks = by_subtopology.into_iter().flat_map(|(subtopology, partitions)| {
+        partitions.into_iter().map(move |partition| TaskId {
             subtopology: subtopology.clone(),
             partition,
-        }));
-    }
-    tasks
+        })
+    });
+    tasks.collect()
 }
 
 pub fn to_record(tasks: &Tasks) -> Vec<TaskIds> {

@@ -16,6 +16,8 @@ use crate::records::{Record, RemoveAccessControlEntryRecord};
 const RECORDS_MAX: usize = 10_000;
 /// Maximum number of ACLs in a DeleteAcls response, which lists an ACL for each filter that matches it.
 const MATCHES_MAX: usize = 100_000;
+/// An ACL with long names counts as one more match for each multiple of this size.
+const MATCH_BYTES: usize = 512;
 /// Maximum number of comparisons between filters and ACLs per request. They take about 250 ms of the controller thread.
 const COMPARISONS_MAX: usize = 20_000_000;
 
@@ -91,7 +93,8 @@ fn delete_matching(acls: &Acls, filters: &[AclFilter]) -> Result<Outcome<Vec<Fil
                 comparisons += 1;
                 if filter.matches(acl) {
                     deleted.push(Arc::clone(acl));
-                    matches += 1;
+                    matches +=
+                        1 + (acl.resource_name.len() + acl.principal.len() + acl.host.len()) / MATCH_BYTES;
                 }
             }
         }

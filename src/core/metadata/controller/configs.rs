@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use ottla_base::{ErrorCode, topic_name};
+use ottla_base::{ErrorCode, quote, topic_name};
 use ottla_config::alter::{Change, Op, apply, validate_client_metrics, validate_group, validate_topic};
 use ottla_config::{BrokerConfig, ConfigError, EffectiveConfig, balancer};
 
@@ -11,6 +11,7 @@ use crate::image::{ConfigKind, ConfigResource, Image};
 use crate::records::{ClearElrRecord, ConfigRecord, Record};
 
 pub(super) const MIN_ISR: &str = "min.insync.replicas";
+const BROKER_NAME_BYTES_MAX: usize = 32;
 
 pub type AlterConfigsResult = Vec<(ConfigResource, Result<(), Problem>)>;
 
@@ -226,6 +227,10 @@ fn refuse_name(resource: &ConfigResource) -> Result<(), Problem> {
             Some(problem) => return Err(Problem::new(ErrorCode::InvalidTopicException, problem)),
             None => return Ok(()),
         },
+        // An id may have leading zeros, and the record of each key repeats them.
+        ConfigKind::Broker if resource.name.len() > BROKER_NAME_BYTES_MAX => {
+            format!("Invalid broker name '{}'", quote::name(&resource.name))
+        }
         _ => return Ok(()),
     };
     Err(Problem::new(ErrorCode::InvalidRequest, problem))

@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use ottla_base::{ErrorCode, TopicPartition};
+use ottla_base::{ErrorCode, TopicPartition, quote};
 
 use super::{Controller, Election, Outcome, Problem, Rules, TopicRules, limited};
 use crate::image::{Image, Partition, Topic};
@@ -131,7 +131,7 @@ fn elect(
     let topic = image
         .topics
         .by_name(&id.topic)
-        .ok_or_else(|| unknown(format!("No such topic as {}", id.topic)))?;
+        .ok_or_else(|| unknown(format!("No such topic as {}", quote::name(&id.topic))))?;
     let partition = topic
         .partitions
         .get(&id.partition)

@@ -2,7 +2,7 @@
 
 use std::collections::HashSet;
 
-use ottla_base::{ErrorCode, TopicPartition};
+use ottla_base::{ErrorCode, TopicPartition, quote};
 
 use super::topics::check_replicas;
 use super::{Controller, Election, Outcome, Problem, Rules, limited};
@@ -55,10 +55,12 @@ fn reassign(
 ) -> Result<Option<Record>, Problem> {
     let id = &request.partition;
     let unknown = |what: String| Problem::new(ErrorCode::UnknownTopicOrPartition, what);
-    let topic = image
-        .topics
-        .by_name(&id.topic)
-        .ok_or_else(|| unknown(format!("Unable to find a topic named {}.", id.topic)))?;
+    let topic = image.topics.by_name(&id.topic).ok_or_else(|| {
+        unknown(format!(
+            "Unable to find a topic named {}.",
+            quote::name(&id.topic)
+        ))
+    })?;
     let partition = topic
         .partitions
         .get(&id.partition)

@@ -3,7 +3,7 @@
 use std::sync::{Arc, Weak};
 
 use kafka_protocol::messages::ApiKey;
-use ottla_activity::{Cause, ClientInstance, ConnectionCounters, ResourceKind};
+use ottla_activity::{Cause, ClientInstance, ConnectionCounters, ResourceKind, shortened};
 use ottla_base::{ErrorCode, Uuid};
 use ottla_metadata::image::Topic;
 use ottla_wire::TopicKey;
@@ -144,7 +144,8 @@ impl Ctx {
 
     pub(crate) fn record_refusal(&self, cause: Cause) {
         let mut client = self.connection.refused_client();
-        client.client_id = Some(self.client_id().to_owned());
+        // A request can cause a refusal for each of its elements, so a long client id must not be copied.
+        client.client_id = Some(shortened(self.client_id()).to_owned());
         self.node.record_refusal(client, cause);
     }
 

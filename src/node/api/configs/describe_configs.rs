@@ -11,7 +11,7 @@
 //! - The size of the response is limited, because a request can repeat the same broker or name any number of unknown
 //!   groups. Resources beyond the limit get POLICY_VIOLATION.
 
-use std::cell::Cell;
+use std::cell::{Cell, RefCell};
 use std::collections::{BTreeMap, HashSet};
 
 use kafka_protocol::messages::DescribeConfigsRequest;
@@ -20,7 +20,7 @@ use kafka_protocol::messages::describe_configs_response::{
     DescribeConfigsResourceResult, DescribeConfigsResult, DescribeConfigsSynonym,
 };
 use kafka_protocol::protocol::StrBytes;
-use ottla_base::{ErrorCode, topic_name};
+use ottla_base::{ErrorCode, quote, topic_name};
 use ottla_config::describe::{self, Entry};
 use ottla_config::{ConfigError, EffectiveConfig, Kind};
 use ottla_metadata::Image;
@@ -30,12 +30,17 @@ use ottla_wire::{EncodedResponse, encode_results};
 
 use super::{BROKER_LOGGER, authorize, dynamic_configs, effective, loggers};
 use crate::authorizer::Operation;
+use crate::conversions::{shortened, text};
 use crate::{Ctx, MaybeReady};
 
 /// Maximum number of keys in a response, in addition to the keys of all existing topics. Each key takes some hundred
 /// bytes.
 const KEYS_MAX: usize = 100_000;
 const KEYS_OF_TOPIC: usize = 40;
+/// Maximum size of the settings of resources that a request repeats. A single value can have 32 KiB.
+const REPEATED_BYTES_MAX: usize = 1 << 20;
+/// Size of a setting in a response without its texts, rounded up.
+const SETTING_BYTES: usize = 32;
 
 pub fn handle(ctx: &Ctx, request: DescribeConfigsRequest) -> MaybeReady<EncodedResponse> {
     let is_unknown = |resource: &&DescribeConfigsResource| {
@@ -43,7 +48,7 @@ pub fn handle(ctx: &Ctx, request: DescribeConfigsRequest) -> MaybeReady<EncodedR
     };
     // As in Kafka, an unknown resource type fails the whole request.
     let error = request.resources.iter().find(is_unknown).map(|unknown| {
-        let name = &unknown.resource_name;
+        let name = quote::name(&unknown.resource_name);
         ConfigError::bad_request(format!("Unexpected resource type UNKNOWN for resource {name}"))
     });
     let image = ctx.image();
@@ -53,6 +58,8 @@ pub fn handle(ctx: &Ctx, request: DescribeConfigsRequest) -> MaybeReady<EncodedR
         effective: effective(ctx, &image),
         request: &request,
         keys_left: Cell::new(KEYS_MAX + KEYS_OF_TOPIC * image.topics.len()),
+        described: RefCell::default(),
+        repeated_bytes: Cell::new(0),
     };
     let results = request.resources.iter().map(|resource| match &error {
         Some(error) => refused(resource, error),
@@ -74,6 +81,9 @@ struct DescribeContext<'a> {
     request: &'a DescribeConfigsRequest,
     /// Number of keys that may still be added to the response.
     keys_left: Cell<usize>,
+    described: RefCell<HashSet<(i8, StrBytes)>>,
+    /// Size of the settings that were read again for resources in `described`.
+    repeated_bytes: Cell<usize>,
 }
 
 impl DescribeContext<'_> {
@@ -83,13 +93,19 @@ impl DescribeContext<'_> {
         if let Err(error) = authorize(self.ctx, Operation::DescribeConfigs, kind, name) {
             return refused(resource, &error);
         }
-        if self.keys_left.get() == 0 {
+
+        let is_repeated = self.is_repeated(resource);
+        if self.keys_left.get() == 0 || (is_repeated && self.repeated_bytes.get() > REPEATED_BYTES_MAX) {
             return refused(resource, &too_many_settings());
         }
+
         let configs = match kind {
-            Some(kind) => self
-                .entries(kind, resource)
-                .map(|entries| self.shown(resource, entries)),
+            Some(kind) => self.entries(kind, resource).map(|entries| {
+                if is_repeated {
+                    self.reserve_repeated(&entries);
+                }
+                self.shown(resource, entries)
+            }),
             None => self.loggers(resource),
         };
         match configs {
@@ -214,6 +230,27 @@ impl DescribeContext<'_> {
             .with_documentation(documentation.map(StrBytes::from_static_str))
     }
 
+    /// Returns whether an earlier entry of the request has named the same resource.
+    fn is_repeated(&self, resource: &DescribeConfigsResource) -> bool {
+        // Many names stand for this broker, because its id may have leading zeros.
+        let name = match ConfigKind::from_code(resource.resource_type) {
+            Some(ConfigKind::Broker) => StrBytes::default(),
+            _ => resource.resource_name.clone(),
+        };
+        !self.described.borrow_mut().insert((resource.resource_type, name))
+    }
+
+    fn reserve_repeated(&self, entries: &[Entry]) {
+        let size_bytes = |entry: &Entry| {
+            let value_bytes = entry.value.as_ref().map_or(0, String::len);
+            let documentation = entry.doc.filter(|_| self.request.include_documentation);
+            let synonym_bytes = (entry.name.len() + value_bytes) * entry.synonyms.len();
+            SETTING_BYTES + entry.name.len() + value_bytes + synonym_bytes + documentation.map_or(0, str::len)
+        };
+        let added: usize = entries.iter().map(size_bytes).sum();
+        self.repeated_bytes.set(self.repeated_bytes.get() + added);
+    }
+
     fn reserve_settings(&self, keys: usize) {
         self.keys_left.set(self.keys_left.get().saturating_sub(keys));
     }
@@ -258,7 +295,7 @@ fn result(resource: &DescribeConfigsResource) -> DescribeConfigsResult {
 fn refused(resource: &DescribeConfigsResource, error: &ConfigError) -> DescribeConfigsResult {
     result(resource)
         .with_error_code(error.code.code())
-        .with_error_message(Some(StrBytes::from_string(error.message.clone())))
+        .with_error_message(Some(text(shortened(&error.message))))
 }
 
 const DYNAMIC_BROKER_LOGGER_CONFIG: i8 = 6;

@@ -15,6 +15,7 @@ use ottla_tasks::spawn_blocking;
 
 use super::{BROKER_LOGGER, authorize, balancer, dynamic_configs, effective, forwarded_changes, loggers};
 use crate::authorizer::Operation;
+use crate::conversions::{shortened, text};
 use crate::{Ctx, MaybeReady};
 
 /// A resource of an AlterConfigs or IncrementalAlterConfigs request.
@@ -72,7 +73,7 @@ pub(super) fn alter<R: Send + 'static>(
 pub(super) fn error_fields(outcome: ResourceResult) -> (i16, Option<StrBytes>) {
     match outcome {
         Ok(()) => (0, None),
-        Err(error) => (error.code.code(), Some(StrBytes::from_string(error.message))),
+        Err(error) => (error.code.code(), Some(text(shortened(error.message)))),
     }
 }
 

@@ -90,6 +90,8 @@ fn start_move(ctx: &Ctx, name: &TopicPartition, dir: Uuid) -> Result<(), ErrorCo
             Ok(())
         }
         Err(MoveError::NotHosted) if !exists(ctx, name) => Err(ErrorCode::UnknownTopicOrPartition),
+        // A line for each partition would repeat the long name.
+        Err(error @ MoveError::NameTooLong) => Err(error.code()),
         Err(error) => {
             tracing::warn!(partition = %name, %error, "replica move rejected");
             Err(error.code())

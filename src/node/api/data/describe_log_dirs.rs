@@ -7,6 +7,7 @@ use std::collections::{BTreeMap, HashSet};
 use std::sync::Arc;
 
 use kafka_protocol::messages::DescribeLogDirsRequest;
+use ottla_base::limits::TOPIC_NAME_LENGTH_MAX;
 use ottla_base::{ErrorCode, TopicPartition};
 use ottla_storage::Log;
 use ottla_storage::dirs::LogDir;
@@ -41,7 +42,11 @@ fn response(error: ErrorCode, results: Vec<DescribeLogDirsResult>) -> DescribeLo
 fn describe(ctx: &Ctx, request: DescribeLogDirsRequest) -> DescribeLogDirsResponse {
     // A null list selects all topics.
     let wanted: Option<HashSet<TopicPartition>> = request.topics.map(|topics| {
-        let named = topics.iter().flat_map(|topic| {
+        // Each partition is hashed with its topic name, which is short if it is valid.
+        let valid = topics
+            .iter()
+            .filter(|topic| topic.topic.len() <= TOPIC_NAME_LENGTH_MAX);
+        let named = valid.flat_map(|topic| {
             let name: Arc<str> = Arc::from(topic.topic.as_str());
             let of_topic = move |partition: &i32| TopicPartition::new(name.clone(), *partition);
             topic.partitions.iter().map(of_topic)

@@ -4,7 +4,7 @@
 //! Each partition is described once. Otherwise every repetition would add four bytes to the request and up to megabytes
 //! to the response.
 
-use std::collections::HashSet;
+use std::collections::{HashMap, HashSet};
 
 use kafka_protocol::messages::describe_producers_response::{
     PartitionResponse, ProducerState, TopicResponse,
@@ -17,6 +17,7 @@ use ottla_storage::ProducerSummary;
 
 use super::partition_lookup;
 use crate::authorizer::{Operation, Resource};
+use crate::conversions::error_message;
 use crate::{Ctx, MaybeReady};
 
 pub fn handle(ctx: &Ctx, request: DescribeProducersRequest) -> MaybeReady<DescribeProducersResponse> {
@@ -27,33 +28,35 @@ pub fn handle(ctx: &Ctx, request: DescribeProducersRequest) -> MaybeReady<Descri
 async fn describe(ctx: &Ctx, request: DescribeProducersRequest) -> DescribeProducersResponse {
     let image = ctx.image();
     let mut topics = Vec::with_capacity(request.topics.len());
-    let mut described = HashSet::new();
+    let mut described: HashMap<_, HashSet<i32>> = HashMap::new();
     for topic in request.topics {
         let is_allowed = ctx.authorize(Operation::Read, Resource::Topic, &topic.name);
-        // As in Kafka, an unknown topic has an error message and an unknown partition has none.
-        let message = match (
-            topic_name::problem(&topic.name),
-            image.topics.by_name(&topic.name),
-        ) {
-            (Some(problem), _) => Some(problem),
-            _ if !is_allowed => Some(ErrorCode::TopicAuthorizationFailed.message().to_owned()),
-            (None, None) => Some(ErrorCode::UnknownTopicOrPartition.message().to_owned()),
-            (None, Some(_)) => None,
+        let problem = topic_name::problem(&topic.name);
+        let refusal = match problem {
+            Some(_) => Some(ErrorCode::InvalidTopicException),
+            None => (!is_allowed).then_some(ErrorCode::TopicAuthorizationFailed),
         };
+
+        // As in Kafka, an unknown topic has an error message and an unknown partition has none.
+        let is_unknown = image.topics.by_name(&topic.name).is_none();
+        let error = refusal.or(is_unknown.then_some(ErrorCode::UnknownTopicOrPartition));
+        let message = problem
+            .map(StrBytes::from_string)
+            .or_else(|| error_message(error?));
+
+        let described = described.entry(topic.name.clone()).or_default();
         let mut partitions = Vec::with_capacity(topic.partition_indexes.len());
         for index in topic.partition_indexes {
-            if !described.insert((topic.name.clone(), index)) {
+            if !described.insert(index) {
                 continue;
             }
-            let producers = if is_allowed {
-                producers(ctx, &image, &topic.name, index).await
-            } else if topic_name::problem(&topic.name).is_some() {
-                Err(ErrorCode::InvalidTopicException)
-            } else {
-                Err(ErrorCode::TopicAuthorizationFailed)
+            let producers = match refusal {
+                None => producers(ctx, &image, &topic.name, index).await,
+                Some(error) => Err(error),
             };
             partitions.push(partition_response(index, producers, message.clone()));
         }
+
         topics.push(
             TopicResponse::default()
                 .with_partitions(partitions)
@@ -69,9 +72,6 @@ async fn producers(
     topic: &str,
     index: i32,
 ) -> Result<Vec<ProducerSummary>, ErrorCode> {
-    if topic_name::problem(topic).is_some() {
-        return Err(ErrorCode::InvalidTopicException);
-    }
     let partition = partition_lookup::by_name(ctx, image, topic, index)?;
     let producers = partition.active_producers().done().await;
     producers.ok_or(ErrorCode::UnknownServerError)
@@ -80,14 +80,12 @@ async fn producers(
 fn partition_response(
     index: i32,
     producers: Result<Vec<ProducerSummary>, ErrorCode>,
-    message: Option<String>,
+    message: Option<StrBytes>,
 ) -> PartitionResponse {
     let response = PartitionResponse::default().with_partition_index(index);
     match producers {
         Ok(producers) => response.with_active_producers(producers.iter().map(producer_state).collect()),
-        Err(error) => response
-            .with_error_code(error.code())
-            .with_error_message(message.map(StrBytes::from_string)),
+        Err(error) => response.with_error_code(error.code()).with_error_message(message),
     }
 }
 

@@ -435,6 +435,8 @@ impl<'a> Permissions<'a> {
         if let Some((last, is_allowed)) = self.last
             && last == topic
         {
+            // Keys that share their name are compared without reading it.
+            self.last = Some((topic, is_allowed));
             return is_allowed;
         }
         let read = |name: &str| self.ctx.authorize(Operation::Read, Resource::Topic, name);

@@ -12,6 +12,7 @@ use std::sync::{Arc, Weak};
 
 use kafka_protocol::protocol::StrBytes;
 use ottla_base::ErrorCode;
+use ottla_base::limits::TOPIC_NAME_LENGTH_MAX;
 use ottla_replica::WaitingReader;
 use ottla_wire::messages::{FetchPartition, FetchRequest};
 use ottla_wire::{PartitionKey, TopicKey};
@@ -213,6 +214,16 @@ pub fn open(
         }
         return Ok(open_full(request));
     }
+    if request
+        .partitions
+        .iter()
+        .any(|partition| has_long_name(&partition.key))
+    {
+        // The client repeats the request as a full fetch.
+        cache.remove(request.session_id);
+        return Err(ErrorCode::FetchSessionIdNotFound);
+    }
+
     let session = cache
         .get(request.session_id)
         .ok_or(ErrorCode::FetchSessionIdNotFound)?;
@@ -235,7 +246,46 @@ pub fn open(
     Ok(FetchContext { partitions, session })
 }
 
+/// Returns whether the name is too long for a topic. Sessions do not keep such names: each response would repeat them,
+/// and each change would hash them once for each partition.
+fn has_long_name(key: &PartitionKey) -> bool {
+    matches!(&key.topic, TopicKey::Name(name) if name.len() > TOPIC_NAME_LENGTH_MAX)
+}
+
+/// Removes duplicates like [`merge`], but hashes each topic name of the request only once.
+#[cold]
+fn merge_by_topic(requested: &[FetchPartition]) -> Vec<FetchPartition> {
+    let mut merged: Vec<FetchPartition> = Vec::new();
+    let mut positions: HashMap<TopicKey, HashMap<i32, usize>> = HashMap::new();
+
+    for of_topic in requested.chunk_by(|one, next| one.key.topic == next.key.topic) {
+        let positions = positions.entry(of_topic[0].key.topic.clone()).or_default();
+        for partition in of_topic.iter().cloned() {
+            let at = *positions.entry(partition.key.index).or_insert(merged.len());
+            match merged.get_mut(at) {
+                Some(known) => {
+                    let key = known.key.clone();
+                    *known = FetchPartition { key, ..partition };
+                }
+                None => merged.push(partition),
+            }
+        }
+    }
+    merged
+}
+
 fn open_full(request: FetchRequest) -> FetchContext {
+    if request
+        .partitions
+        .iter()
+        .any(|partition| has_long_name(&partition.key))
+    {
+        return FetchContext {
+            partitions: Arc::new(merge_by_topic(&request.partitions)),
+            session: SessionUse::None,
+        };
+    }
+
     let is_last = request.session_epoch == FINAL_EPOCH;
     let session = if is_last {
         SessionUse::None
@@ -277,7 +327,8 @@ fn continue_session(session: &mut FetchSession, request: FetchRequest, now_ms: i
             .resize(session.partitions.len(), LastResponse::NONE);
     }
     if !request.forgotten.is_empty() {
-        let forgotten: HashSet<PartitionKey> = request.forgotten.into_iter().collect();
+        let forgotten = request.forgotten.into_iter().filter(|key| !has_long_name(key));
+        let forgotten: HashSet<PartitionKey> = forgotten.collect();
         session.retain(|_, _, (partition, _)| !forgotten.contains(&partition.key));
     }
     session.epoch = next_epoch(session.epoch);

@@ -12,7 +12,7 @@
 //!
 //! Version 2 adds READ_COMMITTED, 4 leader epochs, 5 OFFSET_NOT_AVAILABLE, 10 a timeout for lookups in tiered storage.
 
-use std::collections::HashSet;
+use std::collections::{HashMap, HashSet};
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -86,32 +86,31 @@ struct Lookup {
     /// Time limit of the lookups in remote storage, or 0 for the limit of the broker.
     timeout_ms: i32,
     /// Partitions that the request names more than once. The response has each of them once, with an error.
-    duplicates: HashSet<(TopicName, i32)>,
+    duplicates: HashMap<TopicName, HashSet<i32>>,
+}
+
+/// The checks that depend on the topic name. They run once for all partitions, because the name may be long.
+#[derive(Clone, Copy)]
+struct CheckedTopic<'a> {
+    is_allowed: bool,
+    duplicates: Option<&'a HashSet<i32>>,
 }
 
 impl Lookup {
     /// Removes the repeated partitions from the request, so that the response has each of them once.
     fn new(ctx: &Ctx, request: &mut ListOffsetsRequest) -> Self {
-        let mut seen = HashSet::new();
-        let mut duplicates = HashSet::new();
-        for topic in &request.topics {
-            for partition in &topic.partitions {
-                let key = (topic.name.clone(), partition.partition_index);
-                if !seen.insert(key.clone()) {
-                    duplicates.insert(key);
-                }
+        let mut seen: HashMap<TopicName, HashSet<i32>> = HashMap::new();
+        let mut duplicates = HashMap::<_, HashSet<_>>::new();
+        for topic in &mut request.topics {
+            let seen = seen.entry(topic.name.clone()).or_default();
+            let is_repeated = |wanted: &mut ListOffsetsPartition| !seen.insert(wanted.partition_index);
+            let repeated = topic.partitions.extract_if(.., is_repeated);
+            let repeated = Vec::from_iter(repeated.map(|wanted| wanted.partition_index));
+            if !repeated.is_empty() {
+                duplicates.entry(topic.name.clone()).or_default().extend(repeated);
             }
         }
-        if !duplicates.is_empty() {
-            let mut unreported = duplicates.clone();
-            for topic in &mut request.topics {
-                let name = &topic.name;
-                topic.partitions.retain(|partition| {
-                    let key = (name.clone(), partition.partition_index);
-                    !duplicates.contains(&key) || unreported.remove(&key)
-                });
-            }
-        }
+
         Self {
             ctx: ctx.clone(),
             image: ctx.image(),
@@ -125,9 +124,9 @@ impl Lookup {
     /// Responds without blocking. Returns `None` if data of a partition is not in memory or must be decompressed.
     fn try_respond(&self, topics: &[ListOffsetsTopic]) -> Option<ListOffsetsResponse> {
         let topics = topics.iter().map(|topic| {
-            let is_allowed = self.may_describe(&topic.name);
+            let checked = self.check_topic(&topic.name);
             let partitions = topic.partitions.iter().map(|wanted| {
-                let found = match self.partition(&topic.name, wanted, is_allowed) {
+                let found = match self.partition(&topic.name, wanted, checked) {
                     Ok(partition) => self.find(&partition, wanted, Blocking::Forbidden)?,
                     Err(error) => Err(error),
                 };
@@ -144,12 +143,12 @@ impl Lookup {
     async fn respond_waiting(self: Arc<Self>, topics: Vec<ListOffsetsTopic>) -> ListOffsetsResponse {
         let (mut responses, mut tiered) = (Vec::with_capacity(topics.len()), Vec::new());
         for topic in topics {
-            let is_allowed = self.may_describe(&topic.name);
+            let checked = self.check_topic(&topic.name);
             let mut partitions = Vec::with_capacity(topic.partitions.len());
             for wanted in topic.partitions {
                 tokio::task::yield_now().await;
                 let index = wanted.partition_index;
-                let found = match self.partition(&topic.name, &wanted, is_allowed) {
+                let found = match self.partition(&topic.name, &wanted, checked) {
                     Ok(partition) if wanted.timestamp >= 0 && partition.log().config().remote.is_some() => {
                         tiered.push(((responses.len(), partitions.len()), partition, wanted));
                         Err(ErrorCode::RequestTimedOut)
@@ -226,23 +225,27 @@ impl Lookup {
         found.flatten().unwrap_or(Err(ErrorCode::UnknownServerError))
     }
 
-    fn may_describe(&self, topic: &TopicName) -> bool {
-        self.ctx.authorize(Operation::Describe, Resource::Topic, topic)
+    fn check_topic(&self, topic: &TopicName) -> CheckedTopic<'_> {
+        CheckedTopic {
+            is_allowed: self.ctx.authorize(Operation::Describe, Resource::Topic, topic),
+            duplicates: self.duplicates.get(topic),
+        }
     }
 
     fn partition(
         &self,
         topic: &TopicName,
         wanted: &ListOffsetsPartition,
-        is_allowed: bool,
+        checked: CheckedTopic<'_>,
     ) -> Result<Arc<Partition>, ErrorCode> {
-        if !is_allowed {
+        if !checked.is_allowed {
             return Err(ErrorCode::TopicAuthorizationFailed);
         }
         let index = wanted.partition_index;
         let is_isolation_unknown =
             self.replica_id == CONSUMER && !matches!(self.isolation_level, 0 | READ_COMMITTED);
-        if is_isolation_unknown || self.duplicates.contains(&(topic.clone(), index)) {
+        let is_duplicate = checked.duplicates.is_some_and(|indexes| indexes.contains(&index));
+        if is_isolation_unknown || is_duplicate {
             return Err(ErrorCode::InvalidRequest);
         }
         if !is_supported(wanted.timestamp, self.ctx.api_version) {

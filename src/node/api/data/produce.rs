@@ -37,6 +37,8 @@ pub(super) const ACKS_NONE: i16 = 0;
 const ACKS_LEADER: i16 = 1;
 pub(super) const ACKS_ALL: i16 = -1;
 const ZSTD_FROM: i16 = 7;
+/// A compressed batch of a few hundred bytes can have this many invalid records. Further batches report only their first.
+const RECORD_ERRORS_MAX: usize = 10_000;
 /// Client id of Kafka's admin client, which may write to internal topics.
 const ADMIN_CLIENT_ID: &str = "__admin_client";
 
@@ -64,6 +66,8 @@ pub(super) struct Produce {
     pub partitions: SmallVec<[ProducePartition; 1]>,
     /// Position of the next partition to append to.
     pub next: usize,
+    /// Number of invalid records that the response may still describe.
+    pub record_errors_left: usize,
 }
 
 impl Produce {
@@ -75,6 +79,7 @@ impl Produce {
             is_idempotent: false,
             partitions: SmallVec::with_capacity(request.partitions.len()),
             next: 0,
+            record_errors_left: RECORD_ERRORS_MAX,
         };
         let image = ctx.node.image.load();
         let mut topic = Err(ErrorCode::UnknownTopicOrPartition);
@@ -266,7 +271,8 @@ impl Produce {
                 }
                 Err(ValidationError::Postponed) => return Step::NeedsPermit,
                 Err(error) => {
-                    let failure = refused(error, partition.log().log_start_offset());
+                    let mut failure = refused(error, partition.log().log_start_offset());
+                    failure.limit_record_errors(&mut self.record_errors_left);
                     partition.traffic().refused(failure.code);
                     State::Failed(failure)
                 }

@@ -105,9 +105,13 @@ impl Produce {
     /// Copies the topic names. They reference the request, which would stay in memory with its records until the
     /// batches are replicated.
     fn copy_topic_names(&mut self) {
-        for entry in &mut self.partitions {
-            if let TopicKey::Name(name) = &mut entry.topic {
-                *name = StrBytes::from_string(name.to_string());
+        for of_topic in self.partitions.chunk_by_mut(|one, next| one.topic == next.topic) {
+            let TopicKey::Name(name) = &of_topic[0].topic else {
+                continue;
+            };
+            let copy = TopicKey::Name(StrBytes::from_string(name.to_string()));
+            for entry in of_topic {
+                entry.topic = copy.clone();
             }
         }
     }
@@ -195,6 +199,7 @@ mod tests {
             is_idempotent: false,
             partitions: SmallVec::new(),
             next: 0,
+            record_errors_left: 0,
         };
         produce.partitions.push(ProducePartition {
             topic: TopicKey::Name(name),

@@ -95,6 +95,13 @@ pub(super) struct Failure {
 }
 
 impl Failure {
+    /// Keeps the first record error and as many as `left` permits, and subtracts them.
+    pub fn limit_record_errors(&mut self, left: &mut usize) {
+        self.record_errors.truncate((*left).max(1));
+        self.record_errors.shrink_to_fit();
+        *left = left.saturating_sub(self.record_errors.len());
+    }
+
     /// Adds this failure to the metrics.
     #[cold]
     pub fn record(&self, ctx: &Ctx) {

@@ -54,13 +54,9 @@ pub fn handle(ctx: &Ctx, request: OffsetDeleteRequest) -> MaybeReady<OffsetDelet
     MaybeReady::later(async move {
         match result.await {
             Ok(results) => {
-                let errors = results.into_iter().flat_map(|topic| {
-                    let name = topic.name;
-                    topic
-                        .partitions
-                        .into_iter()
-                        .map(move |(partition, error)| ((name.clone(), partition), error))
-                });
+                let errors = results
+                    .into_iter()
+                    .map(|topic| (topic.name, HashMap::from_iter(topic.partitions)));
                 response(&request, &refused, &errors.collect())
             }
             Err(error) => failed(error),
@@ -80,7 +76,7 @@ fn exists(image: &Image, topic: &str, partition: i32) -> bool {
 fn response(
     request: &OffsetDeleteRequest,
     refused: &HashSet<TopicName>,
-    errors: &HashMap<(String, i32), ErrorCode>,
+    errors: &HashMap<String, HashMap<i32, ErrorCode>>,
 ) -> OffsetDeleteResponse {
     let topic = |topic: &OffsetDeleteRequestTopic| {
         let missing = if refused.contains(&topic.name) {
@@ -88,8 +84,9 @@ fn response(
         } else {
             ErrorCode::UnknownTopicOrPartition
         };
+        let errors = errors.get(topic.name.as_str());
         let partition = |index: i32| {
-            let error = errors.get(&(owned(&topic.name), index)).copied();
+            let error = errors.and_then(|errors| errors.get(&index)).copied();
             OffsetDeleteResponsePartition::default()
                 .with_partition_index(index)
                 .with_error_code(error.unwrap_or(missing).code())

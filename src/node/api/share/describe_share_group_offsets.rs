@@ -3,7 +3,7 @@
 //! Unknown offsets are −1 and not an error, both for partitions that the group has not read and if the share
 //! coordinator does not respond.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::{BTreeMap, BTreeSet, HashMap};
 
 use futures::future::join_all;
 use kafka_protocol::messages::DescribeShareGroupOffsetsRequest;
@@ -32,8 +32,7 @@ pub fn handle(
     ctx: &Ctx,
     request: DescribeShareGroupOffsetsRequest,
 ) -> MaybeReady<DescribeShareGroupOffsetsResponse> {
-    let groups = request
-        .groups
+    let groups = merged(request.groups)
         .into_iter()
         .map(|group| describe(ctx.clone(), group));
     let groups = join_all(groups.collect::<Vec<_>>());
@@ -43,6 +42,24 @@ pub fn handle(
             ..DescribeShareGroupOffsetsResponse::default()
         }
     })
+}
+
+/// Returns each group once, with the topics of all its entries. An entry of a few bytes can request all offsets.
+fn merged(entries: Vec<DescribeShareGroupOffsetsRequestGroup>) -> Vec<DescribeShareGroupOffsetsRequestGroup> {
+    let mut groups: Vec<DescribeShareGroupOffsetsRequestGroup> = Vec::new();
+    let mut positions = HashMap::new();
+
+    for entry in entries {
+        let position = *positions.entry(entry.group_id.clone()).or_insert(groups.len());
+        match groups.get_mut(position) {
+            None => groups.push(entry),
+            Some(first) => match (&mut first.topics, entry.topics) {
+                (Some(topics), Some(more)) => topics.extend(more),
+                (topics, _) => *topics = None,
+            },
+        }
+    }
+    groups
 }
 
 async fn describe(ctx: Ctx, group: DescribeShareGroupOffsetsRequestGroup) -> DescribedOffsets {

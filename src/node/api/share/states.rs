@@ -1,8 +1,11 @@
 //! Shared implementation of the five share-partition state APIs. Each request contains partitions of one group, and the
 //! local share coordinator shard of each partition handles it.
 
+use std::sync::Arc;
+
 use futures::future::join_all;
 use kafka_protocol::messages::ApiKey;
+use ottla_base::key_hash::java_hash_code;
 use ottla_base::{ErrorCode, Uuid};
 use ottla_coordinator::records::share_state::ShareStateKey;
 use ottla_coordinator::request::Request;
@@ -61,6 +64,11 @@ pub fn submit_commands<Q: Request<StateOperation, Response>>(
     let is_whole = !group_id.is_empty()
         && (ctx.api_key == ApiKey::InitializeShareGroupState as i16
             || topics.iter().all(|(_, partitions)| !partitions.is_empty()));
+
+    let coordinator = &ctx.node.share_persister.local;
+    let group_hash = java_hash_code(&group_id);
+    let group_id: Arc<str> = group_id.into();
+
     let requested = topics.into_iter().filter(|_| is_whole || !is_allowed);
     let requested = requested.map(|(topic_id, partitions)| {
         let partitions = partitions.into_iter().map(|(partition, request)| {
@@ -69,8 +77,7 @@ pub fn submit_commands<Q: Request<StateOperation, Response>>(
                 topic_id,
                 partition,
             };
-            let response =
-                is_allowed.then(|| ctx.node.share_persister.local.submit(key, request.into_command()));
+            let response = is_allowed.then(|| coordinator.submit(key, group_hash, request.into_command()));
             async move {
                 match response {
                     Some(response) => (partition, Q::response(response.await)),

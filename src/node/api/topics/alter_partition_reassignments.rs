@@ -4,7 +4,6 @@
 //! From version 1 on, the request can disallow changes of the replication factor (KIP-860). Each partition succeeds or
 //! fails independently. With a [private field](ottla_wire::private_fields), its change is a compare-and-set.
 
-use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use kafka_protocol::messages::alter_partition_reassignments_response::{
@@ -15,7 +14,7 @@ use ottla_base::TopicPartition;
 use ottla_metadata::controller::{Problem, Reassignment};
 use ottla_wire::private_fields::{TAG, decode_replicas};
 
-use super::check_partition_count;
+use super::{check_partition_count, group_by_topic};
 use crate::authorizer::Operation;
 use crate::conversions::{message, plain_ids, topic_name};
 use crate::{Ctx, MaybeReady};
@@ -79,21 +78,20 @@ fn moves(request: &AlterPartitionReassignmentsRequest) -> Vec<Reassignment> {
 }
 
 fn by_topic(results: Vec<(TopicPartition, Result<(), Problem>)>) -> Vec<ReassignableTopicResponse> {
-    let mut topics: BTreeMap<Arc<str>, Vec<ReassignablePartitionResponse>> = BTreeMap::new();
-    for (partition, result) in results {
-        let entry = ReassignablePartitionResponse::default().with_partition_index(partition.partition);
-        let entry = match result {
-            Ok(()) => entry.with_error_message(None),
-            Err(problem) => entry
-                .with_error_code(problem.code.code())
-                .with_error_message(message(&problem.message)),
-        };
-        topics.entry(partition.topic).or_default().push(entry);
-    }
-    let topics = topics.into_iter().map(|(name, partitions)| {
+    let topics = group_by_topic(results).into_iter().map(|(name, partitions)| {
         ReassignableTopicResponse::default()
             .with_name(topic_name(&name))
-            .with_partitions(partitions)
+            .with_partitions(partitions.into_iter().map(partition_response).collect())
     });
     topics.collect()
+}
+
+fn partition_response((index, result): (i32, Result<(), Problem>)) -> ReassignablePartitionResponse {
+    let entry = ReassignablePartitionResponse::default().with_partition_index(index);
+    match result {
+        Ok(()) => entry.with_error_message(None),
+        Err(problem) => entry
+            .with_error_code(problem.code.code())
+            .with_error_message(message(&problem.message)),
+    }
 }

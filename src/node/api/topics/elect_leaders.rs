@@ -6,7 +6,6 @@
 //!
 //! Version 0 has no top-level error code. As in Kafka, an error of the whole request is returned for each partition.
 
-use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use kafka_protocol::messages::elect_leaders_response::{PartitionResult, ReplicaElectionResult};
@@ -14,7 +13,7 @@ use kafka_protocol::messages::{ElectLeadersRequest, ElectLeadersResponse};
 use ottla_base::{ErrorCode, TopicPartition};
 use ottla_metadata::controller::{ElectionKind, ElectionResult, Problem};
 
-use super::check_partition_count;
+use super::{check_partition_count, group_by_topic};
 use crate::authorizer::Operation;
 use crate::conversions::{message, topic_name};
 use crate::{Ctx, MaybeReady};
@@ -69,24 +68,27 @@ fn by_topic(
     listed: impl IntoIterator<Item = Arc<str>>,
     results: Vec<ElectionResult>,
 ) -> Vec<ReplicaElectionResult> {
-    let mut topics: BTreeMap<Arc<str>, Vec<PartitionResult>> =
-        listed.into_iter().map(|name| (name, Vec::new())).collect();
-    for (partition, result) in results {
-        let entry = PartitionResult::default().with_partition_id(partition.partition);
-        let entry = match result {
-            Ok(()) => entry.with_error_message(None),
-            Err(problem) => entry
-                .with_error_code(problem.code.code())
-                .with_error_message(message(&problem.message)),
-        };
-        topics.entry(partition.topic).or_default().push(entry);
+    let mut topics = group_by_topic(results);
+    for name in listed {
+        topics.entry(name).or_default();
     }
+
     let topics = topics.into_iter().map(|(name, partitions)| {
         ReplicaElectionResult::default()
             .with_topic(topic_name(&name))
-            .with_partition_result(partitions)
+            .with_partition_result(partitions.into_iter().map(partition_result).collect())
     });
     topics.collect()
+}
+
+fn partition_result((index, result): (i32, Result<(), Problem>)) -> PartitionResult {
+    let entry = PartitionResult::default().with_partition_id(index);
+    match result {
+        Ok(()) => entry.with_error_message(None),
+        Err(problem) => entry
+            .with_error_code(problem.code.code())
+            .with_error_message(message(&problem.message)),
+    }
 }
 
 /// Returns the response for an error of the whole request.

@@ -8,6 +8,7 @@ use kafka_protocol::messages::list_partition_reassignments_response::{
 };
 use kafka_protocol::messages::{ListPartitionReassignmentsRequest, ListPartitionReassignmentsResponse};
 use ottla_base::TopicPartition;
+use ottla_base::limits::TOPIC_NAME_LENGTH_MAX;
 use ottla_metadata::Problem;
 use ottla_metadata::controller::ongoing_reassignments;
 
@@ -23,7 +24,11 @@ pub fn handle(
         return MaybeReady::Now(refused(request, &problem));
     }
     let of = request.topics.map(|topics| {
-        let partitions = topics.iter().flat_map(|topic| {
+        // Each partition is hashed with its topic name, which is short if it is valid.
+        let valid = topics
+            .iter()
+            .filter(|topic| topic.name.len() <= TOPIC_NAME_LENGTH_MAX);
+        let partitions = valid.flat_map(|topic| {
             let name: Arc<str> = topic.name.as_str().into();
             topic
                 .partition_indexes

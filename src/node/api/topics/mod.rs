@@ -11,7 +11,10 @@ pub mod list_partition_reassignments;
 pub mod metadata;
 mod partition_view;
 
-use ottla_base::ErrorCode;
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+use ottla_base::{ErrorCode, TopicPartition};
 use ottla_metadata::{Image, Problem};
 
 /// Rejects a request that contains far more partitions than exist, because the response would contain an error for each
@@ -39,4 +42,20 @@ mod tests {
         let refused = check_partition_count(&Image::empty(), 10_001).map_err(|problem| problem.code);
         assert_eq!(refused, Err(ErrorCode::PolicyViolation));
     }
+}
+
+/// Groups values by topic name. Adjacent partitions that share their name cost one lookup, however long it is.
+pub(crate) fn group_by_topic<T>(
+    values: impl IntoIterator<Item = (TopicPartition, T)>,
+) -> BTreeMap<Arc<str>, Vec<(i32, T)>> {
+    let mut topics: BTreeMap<_, Vec<_>> = BTreeMap::new();
+    let mut values = values.into_iter().peekable();
+
+    while let Some(name) = values.peek().map(|(first, _)| first.topic.clone()) {
+        let of_topic = topics.entry(name.clone()).or_default();
+        while let Some((id, value)) = values.next_if(|(id, _)| Arc::ptr_eq(&id.topic, &name)) {
+            of_topic.push((id.partition, value));
+        }
+    }
+    topics
 }

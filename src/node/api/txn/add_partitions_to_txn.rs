@@ -32,7 +32,7 @@ const KNOWS_FENCED: i16 = 2;
 const BATCHED: i16 = 4;
 
 /// Result of each partition, by topic and index.
-type Results = BTreeMap<(Arc<str>, i32), ErrorCode>;
+type Results = BTreeMap<Arc<str>, BTreeMap<i32, ErrorCode>>;
 
 pub fn handle(ctx: &Ctx, request: AddPartitionsToTxnRequest) -> MaybeReady<AddPartitionsToTxnResponse> {
     let version = ctx.api_version;
@@ -131,13 +131,21 @@ fn refused_partitions(ctx: &Ctx, image: &Image, topics: &[AddPartitionsToTxnTopi
             || (!is_internal_topic(&topic.name)
                 && ctx.authorize(Operation::Write, Resource::Topic, &topic.name));
         let topic_image = image.topics.by_name(&topic.name);
+
+        let mut errors = Vec::new();
         for index in &topic.partitions {
             let error = match topic_image {
                 _ if !may_write => ErrorCode::TopicAuthorizationFailed,
                 Some(topic_image) if topic_image.partitions.contains_key(index) => continue,
                 _ => ErrorCode::UnknownTopicOrPartition,
             };
-            refused.insert((topic.name.as_str().into(), *index), error);
+            errors.push((*index, error));
+        }
+        if !errors.is_empty() {
+            refused
+                .entry(topic.name.as_str().into())
+                .or_default()
+                .extend(errors);
         }
     }
     (!refused.is_empty()).then_some(refused)
@@ -155,10 +163,11 @@ fn partitions(topics: &[AddPartitionsToTxnTopic]) -> Partitions {
 }
 
 fn of_verified(verified: Vec<(Arc<str>, i32, ErrorCode)>) -> Results {
-    let results = verified
-        .into_iter()
-        .map(|(topic, index, error)| ((topic, index), error));
-    results.collect()
+    let mut results = Results::new();
+    for (topic, index, error) in verified {
+        results.entry(topic).or_default().insert(index, error);
+    }
+    results
 }
 
 /// Builds the result of a topic in request order. Partitions without their own result get `error`.
@@ -167,9 +176,9 @@ fn topic_result(
     results: &Results,
     error: ErrorCode,
 ) -> AddPartitionsToTxnTopicResult {
-    let name: Arc<str> = topic.name.as_str().into();
+    let of_topic = results.get(topic.name.as_str());
     let partition = |index: i32| {
-        let own = results.get(&(name.clone(), index)).copied();
+        let own = of_topic.and_then(|errors| errors.get(&index)).copied();
         AddPartitionsToTxnPartitionResult::default()
             .with_partition_index(index)
             .with_partition_error_code(own.unwrap_or(error).code())

@@ -7,6 +7,7 @@
 //! The response contains each producer once, even if the request ends several of its transactions.
 
 use std::collections::BTreeMap;
+use std::sync::Arc;
 
 use kafka_protocol::messages::write_txn_markers_response::{
     WritableTxnMarkerPartitionResult, WritableTxnMarkerResult, WritableTxnMarkerTopicResult,
@@ -19,10 +20,11 @@ use ottla_wire::messages::write_txn_markers::{WritableTxnMarker, WriteTxnMarkers
 
 use crate::authorizer::Operation;
 use crate::conversions::topic_name;
+use crate::topics::group_by_topic;
 use crate::{Ctx, MaybeReady};
 
 /// Results of one producer, by topic and partition.
-type Results = BTreeMap<String, BTreeMap<i32, ErrorCode>>;
+type Results = BTreeMap<Arc<str>, BTreeMap<i32, ErrorCode>>;
 
 pub fn handle(ctx: &Ctx, request: WriteTxnMarkersRequest) -> MaybeReady<WriteTxnMarkersResponse> {
     // ALTER permission is also sufficient, because administrators use this request to abort hanging transactions.
@@ -43,10 +45,10 @@ async fn write_all(writer: Option<&MarkerWriter>, markers: Vec<WritableTxnMarker
             Some(writer) => writer.write(txn_marker(&marker), &partitions).await,
             None => vec![ErrorCode::ClusterAuthorizationFailed; partitions.len()],
         };
-        for (partition, error) in partitions.iter().zip(errors) {
+
+        for (topic, errors) in group_by_topic(partitions.into_iter().zip(errors)) {
             let results = by_producer.entry(marker.producer_id).or_default();
-            let topic = results.entry(partition.topic.to_string()).or_default();
-            topic.insert(partition.partition, error);
+            results.entry(topic).or_default().extend(errors);
         }
     }
     by_producer
@@ -69,8 +71,9 @@ fn txn_marker(marker: &WritableTxnMarker) -> TxnMarker {
 fn partitions(marker: &WritableTxnMarker) -> Vec<TopicPartition> {
     let topics = marker.topics.iter();
     let partitions = topics.flat_map(|topic| {
+        let name: Arc<str> = topic.name.as_str().into();
         let indexes = topic.partition_indexes.iter();
-        indexes.map(|index| TopicPartition::new(topic.name.as_str(), *index))
+        indexes.map(move |index| TopicPartition::new(name.clone(), *index))
     });
     partitions.collect()
 }
@@ -81,7 +84,7 @@ fn response(by_producer: BTreeMap<i64, Results>) -> WriteTxnMarkersResponse {
             .with_partition_index(index)
             .with_error_code(error.code())
     };
-    let topic = |(name, partitions): (String, BTreeMap<i32, ErrorCode>)| {
+    let topic = |(name, partitions): (Arc<str>, BTreeMap<i32, ErrorCode>)| {
         WritableTxnMarkerTopicResult::default()
             .with_name(topic_name(&name))
             .with_partitions(partitions.into_iter().map(partition).collect())

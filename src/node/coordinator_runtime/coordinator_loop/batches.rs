@@ -36,16 +36,18 @@ pub(super) fn units<M: Machine>(
         then,
         ..
     } = outcome;
-    let encoded: Result<Vec<Encoded>, _> = records.iter().map(M::encode).collect();
-    let Ok(encoded) = encoded else {
-        // A string or an array of the request is too long for its field in the record. Only this request fails.
+    let capacity = batch_bytes_max.saturating_sub(HEADER_BYTES);
+    let bytes_max = if splittable { usize::MAX } else { capacity };
+    let Some(encoded) = encode_all::<M>(&records, bytes_max) else {
+        // The records are too large, or a string or an array of the request is too long for its field. Only this
+        // request fails.
         return Err(Refused {
             delayed_responses,
             then,
             error: ErrorCode::UnknownServerError,
         });
     };
-    let capacity = batch_bytes_max.saturating_sub(HEADER_BYTES);
+
     let size_bytes: usize = encoded.iter().map(size_in_batch).sum();
     if size_bytes <= capacity {
         return Ok(vec![Unit {
@@ -61,7 +63,7 @@ pub(super) fn units<M: Machine>(
     for (record, encoded) in records.into_iter().zip(encoded) {
         let size_bytes = size_in_batch(&encoded);
         match units.last_mut() {
-            Some(unit) if !splittable || unit.size_bytes + size_bytes <= capacity => {
+            Some(unit) if unit.size_bytes + size_bytes <= capacity => {
                 unit.size_bytes += size_bytes;
                 unit.records.push(record);
                 unit.encoded.push(encoded);
@@ -70,12 +72,8 @@ pub(super) fn units<M: Machine>(
                 records: vec![record],
                 encoded: vec![encoded],
                 delayed_responses: Vec::new(),
-                // If the records are split, each unit is replayed separately after its commit.
-                then: if splittable {
-                    replayed_like(&then)
-                } else {
-                    AfterCommit::Nothing
-                },
+                // Each unit is replayed separately after its commit.
+                then: replayed_like(&then),
                 transaction,
                 size_bytes,
             }),
@@ -93,6 +91,17 @@ pub(super) fn units<M: Machine>(
             error: ErrorCode::UnknownServerError,
         }),
     }
+}
+
+/// Stops as soon as the records exceed `bytes_max`. Each may repeat a long id that the request contains only once.
+fn encode_all<M: Machine>(records: &[M::Record], bytes_max: usize) -> Option<Vec<Encoded>> {
+    let mut bytes_left = bytes_max;
+    let encoded = records.iter().map(|record| {
+        let encoded = M::encode(record).ok()?;
+        bytes_left = bytes_left.checked_sub(size_in_batch(&encoded))?;
+        Some(encoded)
+    });
+    encoded.collect()
 }
 
 fn size_in_batch(record: &Encoded) -> usize {

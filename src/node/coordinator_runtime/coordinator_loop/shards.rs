@@ -13,7 +13,7 @@ use ottla_replica::{Partition, ReplicaManager};
 use tracing::{debug, warn};
 
 use super::ShardHandle;
-use crate::group_coordinator::internal_topics::partition_for;
+use crate::group_coordinator::internal_topics::{partition_for, partition_for_hash};
 
 pub struct Shards<M: Machine> {
     topic: &'static str,
@@ -49,6 +49,11 @@ impl<M: Machine> Shards<M> {
     /// Returns the partition of a key.
     pub fn partition_for(&self, key: &str) -> i32 {
         partition_for(key, self.partitions.load(Ordering::Relaxed))
+    }
+
+    /// Returns the partition of a key with this Java hash code.
+    pub fn partition_for_hash(&self, hash: i32) -> i32 {
+        partition_for_hash(hash, self.partitions.load(Ordering::Relaxed))
     }
 
     /// Returns the shard of a partition if this node coordinates it.

@@ -136,9 +136,12 @@ impl InternalTopic {
 
 /// Returns the partition of a key: the absolute value of its Java hash code, modulo the number of partitions.
 pub fn partition_for(key: &str, partitions: i32) -> i32 {
+    partition_for_hash(java_hash_code(key), partitions)
+}
+
+pub(crate) fn partition_for_hash(hash: i32, partitions: i32) -> i32 {
     // The minimum int has no absolute value; Kafka uses 0 for it.
-    java_hash_code(key)
-        .checked_abs()
+    hash.checked_abs()
         .unwrap_or(0)
         .checked_rem(partitions)
         .unwrap_or(0)

@@ -16,6 +16,7 @@ use std::time::Duration;
 
 use arc_swap::ArcSwap;
 use ottla_base::ids::uuid_to_string;
+use ottla_base::key_hash::{extend_java_hash_code, java_hash_code};
 use ottla_base::{Clock, Uuid};
 use ottla_config::{Key, Settings, keys};
 use ottla_coordinator::records::share_state::ShareStateKey;
@@ -108,13 +109,15 @@ impl ShareCoordinator {
         coordinator
     }
 
-    /// Submits a command to the shard of a share partition. It is in the queue when this returns.
+    /// Submits a command to the shard of a share partition. It is in the queue when this returns. `group_hash` is the
+    /// Java hash code of the group id, which a request computes once for all its partitions.
     pub fn submit(
         &self,
         key: ShareStateKey,
+        group_hash: i32,
         operation: StateOperation,
     ) -> impl Future<Output = Response> + Send + use<> {
-        let partition = self.partition_for(&key);
+        let partition = self.partition_for(&key, group_hash);
         let image = self.image.load();
         let topic = image.topics.by_id(key.topic_id);
         let command = PartitionCommand {
@@ -127,16 +130,17 @@ impl ShareCoordinator {
 
     /// Returns the broker that currently coordinates a share partition, if there is one.
     fn broker_for(&self, key: &ShareStateKey) -> Option<i32> {
-        let partition = self.partition_for(key);
+        let partition = self.partition_for(key, java_hash_code(&key.group_id));
         let image = self.image.load();
         let state = image.partition(SHARE_GROUP_STATE, partition)?;
         state.has_leader().then_some(state.leader)
     }
 
-    fn partition_for(&self, key: &ShareStateKey) -> i32 {
+    fn partition_for(&self, key: &ShareStateKey, group_hash: i32) -> i32 {
         let topic_id = uuid_to_string(key.topic_id);
-        let text = format!("{}:{topic_id}:{}", key.group_id, key.partition);
-        self.partition_for_text(&text)
+        let suffix = format!(":{topic_id}:{}", key.partition);
+        self.shards
+            .partition_for_hash(extend_java_hash_code(group_hash, &suffix))
     }
 
     /// Returns the partition of `__share_group_state` for a key in the format `group:topic id:partition`.

@@ -10,6 +10,7 @@ use std::time::Duration;
 
 use futures::FutureExt;
 use futures::future::{BoxFuture, join_all};
+use ottla_base::key_hash::java_hash_code;
 use ottla_base::{ErrorCode, TopicIdPartition};
 use ottla_config::BrokerConfig;
 use ottla_coordinator::records::share_state::ShareStateKey;
@@ -31,6 +32,8 @@ const PAUSE_MAX: Duration = Duration::from_secs(15);
 
 /// Maximum time that a read-only query waits for a response.
 const QUERY_TIMEOUT: Duration = Duration::from_secs(1);
+/// Limit for the number of concurrent operations times the length of the group id, which each record contains.
+const GROUP_ID_BYTES_MAX: usize = 1 << 20;
 
 pub struct SharePersister {
     pub local: Arc<ShareCoordinator>,
@@ -48,15 +51,28 @@ impl SharePersister {
         group_id: &str,
         operations: Vec<(TopicIdPartition, R)>,
     ) -> Vec<(TopicIdPartition, Result<R::Response, ErrorCode>)> {
+        if operations.is_empty() {
+            return Vec::new();
+        }
+
+        let group_id = &Arc::<str>::from(group_id);
         let ask = |(partition, operation): (TopicIdPartition, R)| async move {
             let key = ShareStateKey {
-                group_id: group_id.to_owned(),
+                group_id: Arc::clone(group_id),
                 topic_id: partition.topic_id,
                 partition: partition.partition,
             };
             (partition, self.submit(key, operation).await)
         };
-        join_all(operations.into_iter().map(ask)).await
+
+        let concurrent = (GROUP_ID_BYTES_MAX / group_id.len().max(1)).max(1);
+        let mut results = Vec::with_capacity(operations.len());
+        let mut operations = operations.into_iter();
+        while operations.len() > 0 {
+            let started = Vec::from_iter(operations.by_ref().take(concurrent).map(ask));
+            results.extend(join_all(started).await);
+        }
+        results
     }
 
     /// Returns the progress of a group for read-only queries. Requests are not retried, and partitions whose
@@ -66,9 +82,10 @@ impl SharePersister {
         group_id: &str,
         partitions: impl IntoIterator<Item = TopicIdPartition>,
     ) -> Vec<(TopicIdPartition, StateSummary)> {
+        let group_id = &Arc::<str>::from(group_id);
         let ask = |partition: TopicIdPartition| async move {
             let key = ShareStateKey {
-                group_id: group_id.to_owned(),
+                group_id: Arc::clone(group_id),
                 topic_id: partition.topic_id,
                 partition: partition.partition,
             };
@@ -112,13 +129,17 @@ impl SharePersister {
         };
         let others = self.others.as_ref();
         let Some(others) = others.filter(|others| others.node_id != coordinator) else {
-            return Ok(self.local.submit(key.clone(), operation.clone()).await);
+            let group_hash = java_hash_code(&key.group_id);
+            return Ok(self
+                .local
+                .submit(key.clone(), group_hash, operation.clone())
+                .await);
         };
         let partition = TopicIdPartition {
             topic_id: key.topic_id,
             partition: key.partition,
         };
-        let (local, others, group_id) = (self.local.clone(), others.clone(), key.group_id.clone());
+        let (local, others, group_id) = (self.local.clone(), others.clone(), key.group_id.to_string());
         let send = move |operations| {
             send(
                 local.clone(),
@@ -128,7 +149,7 @@ impl SharePersister {
                 operations,
             )
         };
-        let destination = (coordinator, key.group_id.clone());
+        let destination = (coordinator, key.group_id.to_string());
         Ok(self
             .batcher
             .submit(destination, (partition, operation.clone()), send)
@@ -232,7 +253,7 @@ impl ShareStates for SharePersister {
 
 fn state_key(key: SharePartitionKey) -> ShareStateKey {
     ShareStateKey {
-        group_id: key.group_id,
+        group_id: key.group_id.into(),
         topic_id: key.partition.topic_id,
         partition: key.partition.partition,
     }

@@ -13,6 +13,7 @@ use std::hash::{BuildHasherDefault, Hasher};
 use std::sync::{Arc, OnceLock};
 
 use arc_swap::ArcSwap;
+use ottla_base::limits::TOPIC_NAME_LENGTH_MAX;
 use ottla_base::parallel;
 use ottla_base::per_core::ReadMostly;
 use ottla_base::{Clock, TopicIdPartition, TopicPartition, Uuid};
@@ -211,6 +212,11 @@ impl ReplicaManager {
     }
 
     pub(crate) fn find_by_name(&self, topic: &str, partition: i32) -> Result<Arc<Partition>, ReplicaError> {
+        // A request can contain a million partitions for one long name, which must not be hashed for each of them.
+        if topic.len() > TOPIC_NAME_LENGTH_MAX {
+            return Err(ReplicaError::NotLeader);
+        }
+
         let topic_id = *self.hosted.read().ids.get(topic).ok_or(ReplicaError::NotLeader)?;
         self.find(&TopicIdPartition { topic_id, partition })
     }

@@ -14,6 +14,8 @@ mod tables;
 #[cfg(any(test, feature = "test-util"))]
 pub mod every;
 #[cfg(any(test, feature = "test-util"))]
+pub mod fill;
+#[cfg(any(test, feature = "test-util"))]
 pub mod sample;
 #[cfg(test)]
 mod tests;

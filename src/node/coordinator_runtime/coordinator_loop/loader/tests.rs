@@ -139,7 +139,7 @@ impl LogEntry {
     /// Each value is unique, because it contains its own offset.
     fn record(&self, offset: i64) -> Option<Record> {
         let key = |group: &u8, partition: &i32| OffsetCommitKey {
-            group: format!("g{group}"),
+            group: format!("g{group}").into(),
             topic: "t".to_owned(),
             partition: *partition,
         };

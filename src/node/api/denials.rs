@@ -1,0 +1,23 @@
+//! The denials that a request has already caused. A few bytes repeat a name, and each log line has hundreds.
+
+use std::collections::HashSet;
+use std::hash::BuildHasher;
+use std::sync::{Arc, OnceLock};
+
+use parking_lot::Mutex;
+
+use crate::authorizer::{Operation, Resource};
+
+/// Hashes of the denials, with a random key. A request without denials allocates nothing.
+#[derive(Clone, Default)]
+pub(crate) struct Denials(OnceLock<Arc<Mutex<HashSet<u64>>>>);
+
+impl Denials {
+    /// Adds a denial, and returns whether it is the first of its kind.
+    #[cold]
+    pub fn is_new(&self, operation: Operation, resource: Resource, name: &str) -> bool {
+        let mut seen = self.0.get_or_init(Arc::default).lock();
+        let hash = seen.hasher().hash_one((operation as i8, resource as i8, name));
+        seen.insert(hash)
+    }
+}
