@@ -93,7 +93,6 @@ def test_polls_of_a_fetch_session(ctx):
     def attack():
         pollers = []
         for _ in range(3):
-            # The broker closes connections without a request, so each one is used at once.
             poller = canary.connect()
             pollers.append(poller)
             session = poller.call("Fetch", 13, opening)["SessionId"]

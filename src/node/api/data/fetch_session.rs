@@ -30,6 +30,10 @@ const FINAL_EPOCH: i32 = -1;
 /// Up to this number of changed partitions, searching the list for each is faster than hashing all partitions.
 const SEARCHED_MAX: usize = 16;
 
+/// Maximum number of denied or unknown partitions in a session. Every response repeats their errors, so with more, a small
+/// request of a client without ACLs would cause a large response and many log lines.
+const INACCESSIBLE_MAX: usize = 16;
+
 /// The part of a partition's last response that determines whether the next one includes the partition.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct LastResponse {
@@ -65,6 +69,7 @@ impl LastResponse {
 pub struct FetchSession {
     pub id: i32,
     uses_topic_ids: bool,
+    is_from_follower: bool,
     /// Expected epoch of the next request.
     epoch: i32,
     /// Active partitions in fetch order, without duplicates. Shared with the fetches in progress, so an incremental
@@ -411,21 +416,38 @@ impl FetchContext {
             SessionUse::Create {
                 uses_topic_ids,
                 is_from_follower,
-            } if results.len() == self.partitions.len() => {
-                let create = |id| self.new_session(id, *uses_topic_ids, results);
+            } if results.len() == self.partitions.len() && may_keep(*is_from_follower, results) => {
+                // Sessions of followers evict those of consumers, and any client can send a replica id.
+                let is_privileged = *is_from_follower && results.iter().any(|result| !is_denied(result));
+                let create = |id| self.new_session(id, *uses_topic_ids, *is_from_follower, results);
                 SessionResponse {
                     error: ErrorCode::None,
-                    session_id: cache.create(*is_from_follower, self.partitions.len(), now_ms, create),
+                    session_id: cache.create(is_privileged, self.partitions.len(), now_ms, create),
                 }
             }
             SessionUse::None | SessionUse::Create { .. } => SessionResponse::NONE,
             SessionUse::Continue { session, epoch, .. } => {
-                respond_incremental(&mut session.lock(), *epoch, results)
+                let mut session = session.lock();
+                let response = respond_incremental(&mut session, *epoch, results);
+                let is_kept = may_keep(session.is_from_follower, results);
+                drop(session);
+
+                // As after an eviction, the client continues with a full fetch.
+                if !is_kept {
+                    cache.remove(response.session_id);
+                }
+                response
             }
         }
     }
 
-    fn new_session(&self, id: i32, uses_topic_ids: bool, results: &[PartitionResult]) -> FetchSession {
+    fn new_session(
+        &self,
+        id: i32,
+        uses_topic_ids: bool,
+        is_from_follower: bool,
+        results: &[PartitionResult],
+    ) -> FetchSession {
         let responses = results.iter().map(|result| {
             let mut last = LastResponse::NONE;
             last.update(result);
@@ -436,6 +458,7 @@ impl FetchContext {
         FetchSession {
             id,
             uses_topic_ids,
+            is_from_follower,
             epoch: next_epoch(INITIAL_EPOCH),
             partitions: self.partitions.clone(),
             responses: responses.collect(),
@@ -443,6 +466,24 @@ impl FetchContext {
             waiting: Weak::new(),
         }
     }
+}
+
+/// Returns whether a session may have partitions with these results. Followers often know new partitions before their leader.
+fn may_keep(is_from_follower: bool, results: &[PartitionResult]) -> bool {
+    let is_unknown = |result: &PartitionResult| {
+        matches!(
+            result.error,
+            ErrorCode::UnknownTopicOrPartition | ErrorCode::UnknownTopicId
+        )
+    };
+    let is_inaccessible =
+        |result: &&PartitionResult| is_denied(result) || (is_unknown(result) && !is_from_follower);
+
+    results.len() <= INACCESSIBLE_MAX || results.iter().filter(is_inaccessible).count() <= INACCESSIBLE_MAX
+}
+
+fn is_denied(result: &PartitionResult) -> bool {
+    result.error == ErrorCode::TopicAuthorizationFailed
 }
 
 fn respond_incremental(

@@ -85,6 +85,32 @@ fn fetch_sessions_keep_no_long_names() {
     );
 }
 
+#[test]
+fn fetch_sessions_keep_few_inaccessible_partitions() {
+    let _alone = run_alone();
+    let node = Node::start();
+    deny_everything(&node);
+    let fetch = |request: &Request| FetchResponse::decode(&mut &node.call(request)[..], 12).unwrap();
+
+    for replica_id in [-1, 2] {
+        let few = request("Fetch", 12).with_number("ReplicaId", replica_id);
+        let many = few.clone().with_array(&["Topics", "Partitions"], ELEMENTS);
+        assert_eq!(fetch(&many).session_id, 0);
+
+        let session_id = fetch(&few).session_id.into();
+        let continued = |request: Request, epoch| {
+            fetch(
+                &request
+                    .with_number("SessionId", session_id)
+                    .with_number("SessionEpoch", epoch),
+            )
+            .error_code
+        };
+        assert_eq!(continued(many, 1), 0);
+        assert_eq!(continued(few, 2), ErrorCode::FetchSessionIdNotFound.code());
+    }
+}
+
 /// A compressed batch of a few hundred bytes can have thousands of invalid records.
 #[test]
 fn the_errors_of_records_are_limited_for_the_whole_request() {
