@@ -10,6 +10,7 @@ import pytest
 from _pair import Pair
 
 from batches import batch
+from denials import Denials
 from harness import expect, expect_eq
 
 AUTHORIZER = {"authorizer.class.name": "org.apache.kafka.metadata.authorizer.StandardAuthorizer"}
@@ -278,6 +279,8 @@ class Cluster:
 
     def __init__(self, brokers):
         self.admin = Pair([broker.bootstrap for broker in brokers], source=ADMIN)
+        self.logs = [Denials(broker) for broker in brokers]
+        self.logged = 0
 
     def each(self, api, version, message):
         return [self.admin.settled(side, api, version, message(self.admin.ids[side]) if callable(message) else message) for side in (0, 1)]
@@ -296,6 +299,13 @@ class Cluster:
                 time.sleep(0.01)
             else:
                 raise AssertionError(f"the ACLs do not arrive: {found}")
+
+    def unlogged_denials(self, timeout_s):
+        """Returns the denials for the tested client that only Apache Kafka has logged since the last call."""
+        # For an unknown topic id in a request for offsets, Apache Kafka checks a topic without a name.
+        expected = {denial for denial in self.logs[0].new() if CLIENT in denial and "" not in denial}
+        self.logged += len(expected)
+        return self.logs[1].missing(expected, timeout_s)
 
     def ensure_topics(self, *names):
         topics = [{"Name": name, "NumPartitions": 1, "ReplicationFactor": 1} for name in names]
@@ -325,6 +335,7 @@ def _brokers(ctx):
 
 def _compare(cluster, client, sets, asked):
     client.ids = cluster.admin.ids
+    unlogged = []
     for name, acls in sets:
         cluster.set_acls(acls)
         cluster.ensure_topics("a-doomed", "b-doomed", "b-two")
@@ -332,6 +343,9 @@ def _compare(cluster, client, sets, asked):
             first, last = client.schemas.versions(api)
             versions = [*(versions or range(first, last + 1))]
             client.ask(api, message, versions if name == "none" else versions[-1:], f"with {name}")
+        unlogged += [f"with {name}: {denial}" for denial in cluster.unlogged_denials(0 if unlogged else 30)]
+    expect(cluster.logged, "Apache Kafka has logged no denial")
+    expect(not unlogged, "only Apache Kafka logs these denials:\n" + "\n".join(unlogged[:40]))
     # Ottla may send a message with an error for which Apache Kafka sends none.
     client.differences = [found for found in client.differences if ".ErrorMessage is " not in found or not found.endswith(", with Apache Kafka None")]
     # AlterShareGroupOffsets starts a new group epoch in Apache Kafka only after 4.4.0 (KAFKA-20910).
@@ -378,7 +392,7 @@ def _hosts(admin):
 
 @pytest.mark.ci
 def test_acls(ctx):
-    """ACLs permit and deny the same requests as with Apache Kafka."""
+    """ACLs permit and deny the same requests as with Apache Kafka, and the log has the denials of its authorizer log."""
     brokers = _brokers(ctx)
     cluster = Cluster(brokers)
     _hosts(cluster.admin)

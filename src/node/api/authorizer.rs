@@ -4,7 +4,8 @@
 //! Without an authorizer everything is allowed, and a check costs one branch. With an authorizer, the ACLs of the
 //! current image are prepared in advance: a check takes no lock and allocates nothing.
 //!
-//! Like Kafka, denied requests are logged at INFO. Resources that are merely left out of a response are not.
+//! Like Kafka, denied requests are logged at INFO. Resources that are left out of a response are logged
+//! for the same APIs as in Kafka.
 
 use std::sync::Arc;
 
@@ -121,6 +122,22 @@ impl Ctx {
                 is_allowed
             }
         }
+    }
+
+    /// Like [`Self::authorize`], but a denial is not listed as a refusal. For resources that the client has not named, and
+    /// whose denials Kafka logs.
+    pub fn audit(&self, operation: Operation, resource: Resource, name: &str) -> bool {
+        let Some(authorizer) = &self.node.authorizer else {
+            return true;
+        };
+
+        let decision = self.decide(authorizer, operation, resource, name);
+        if decision.is_allowed() {
+            log_decision!(debug, self, operation, resource, name, decision)
+        } else {
+            log_decision!(info, self, operation, resource, name, decision)
+        }
+        decision.is_allowed()
     }
 
     pub fn authorize_cluster(&self, operation: Operation) -> bool {

@@ -203,7 +203,7 @@ fn fetch(
         match result {
             Ok(mut topics) => {
                 if of_all {
-                    topics.retain(|topic| ctx.allows(Operation::Describe, Resource::Topic, &topic.name));
+                    topics.retain(|topic| ctx.audit(Operation::Describe, Resource::Topic, &topic.name));
                 }
                 if of_all && version >= 10 {
                     set_topic_ids(&image, &mut topics);

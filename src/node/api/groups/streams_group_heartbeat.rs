@@ -219,7 +219,7 @@ async fn create_missing(ctx: &Ctx, topics: Vec<InternalTopic>) -> Option<String>
         return None;
     }
     let may_create_any = ctx.allows_on_cluster(Operation::Create);
-    let may_create = |name: &str| may_create_any || ctx.allows(Operation::Create, Resource::Topic, name);
+    let may_create = |name: &str| may_create_any || ctx.audit(Operation::Create, Resource::Topic, name);
     let refused: Vec<&str> = topics
         .iter()
         .map(|topic| topic.name.as_str())

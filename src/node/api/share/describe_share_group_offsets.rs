@@ -110,7 +110,7 @@ async fn topics(
             let name = image.topics.by_id(id)?.name.to_string();
             Some((name, partitions))
         });
-        let authorized = named.filter(|(name, _)| ctx.allows(Operation::Describe, Resource::Topic, name));
+        let authorized = named.filter(|(name, _)| ctx.audit(Operation::Describe, Resource::Topic, name));
         return Ok(of_topics(ctx, &image, group_id, authorized.collect()).await);
     };
     let (allowed, refused): (Vec<_>, Vec<_>) = deduplicate(requested)

@@ -65,8 +65,8 @@ fn is_shown(ctx: &Ctx, owners: Option<&HashSet<String>>, token: &DelegationToken
         return false;
     }
     principals().any(|principal| principal == &**ctx.connection.principal)
-        || ctx.allows(Operation::Describe, Resource::DelegationToken, &token.token_id)
-        || ctx.allows(Operation::DescribeTokens, Resource::User, &token.owner)
+        || ctx.audit(Operation::Describe, Resource::DelegationToken, &token.token_id)
+        || ctx.audit(Operation::DescribeTokens, Resource::User, &token.owner)
 }
 
 fn describe(ctx: &Ctx, key: &TokenKey, token: &DelegationTokenRecord) -> DescribedDelegationToken {

@@ -68,12 +68,12 @@ impl<'a> Permissions<'a> {
         Self { ctx, on_all }
     }
 
-    fn describe(&self, topic: &str) -> bool {
-        self.on_all || self.ctx.allows(Operation::Describe, Resource::Topic, topic)
-    }
-
-    fn delete(&self, topic: &str) -> bool {
-        self.on_all || self.ctx.authorize(Operation::Delete, Resource::Topic, topic)
+    /// Returns whether the client may describe the topic, and whether it may delete it. Checks both, so that the log has
+    /// the same denials as in Kafka.
+    fn on(&self, topic: &str) -> (bool, bool) {
+        let may_describe = self.on_all || self.ctx.audit(Operation::Describe, Resource::Topic, topic);
+        let may_delete = self.on_all || self.ctx.authorize(Operation::Delete, Resource::Topic, topic);
+        (may_describe, may_delete)
     }
 }
 
@@ -130,24 +130,23 @@ fn resolve_one(permissions: &Permissions<'_>, image: &Image, requested: &DeleteT
             id,
             &invalid("Neither topic name nor id were specified."),
         )),
-        (Some(topic_name), true) if !permissions.describe(topic_name) => {
-            Err(failed(name, id, &unauthorized()))
-        }
-        (Some(topic_name), true) => match image.topics.by_name(topic_name) {
-            Some(topic) if permissions.delete(topic_name) => Ok((topic_name.clone(), topic.id)),
-            Some(_) => Err(failed(name, id, &unauthorized())),
-            None => Err(failed(
+        (Some(topic_name), true) => match (image.topics.by_name(topic_name), permissions.on(topic_name)) {
+            (Some(topic), (true, true)) => Ok((topic_name.clone(), topic.id)),
+            (Some(_), _) | (None, (false, _)) => Err(failed(name, id, &unauthorized())),
+            (None, _) => Err(failed(
                 name,
                 id,
                 &Problem::new(ErrorCode::UnknownTopicOrPartition, UNKNOWN_NAME),
             )),
         },
         (None, false) => match image.topics.by_id(id) {
-            Some(topic) if permissions.delete(&topic.name) => Ok((topic_name(&topic.name), id)),
-            Some(topic) => {
-                let name = permissions.describe(&topic.name).then(|| topic_name(&topic.name));
-                Err(failed(name, id, &unauthorized()))
-            }
+            Some(topic) => match permissions.on(&topic.name) {
+                (_, true) => Ok((topic_name(&topic.name), id)),
+                (may_describe, false) => {
+                    let name = may_describe.then(|| topic_name(&topic.name));
+                    Err(failed(name, id, &unauthorized()))
+                }
+            },
             None => Err(failed(
                 name,
                 id,

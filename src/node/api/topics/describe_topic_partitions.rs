@@ -51,7 +51,7 @@ pub fn handle(
         // Reads only as many topics as fit on the page.
         let topics = image.topics.from(first.as_ref().map_or("", |(name, _)| name));
         let names = topics.map(|topic| &*topic.name);
-        let may_describe = |name: &&str| ctx.allows(Operation::Describe, Resource::Topic, name);
+        let may_describe = |name: &&str| ctx.audit(Operation::Describe, Resource::Topic, name);
         page.fill(names.filter(may_describe), first.as_ref());
     } else {
         let may_describe = |name: &&str| ctx.authorize(Operation::Describe, Resource::Topic, name);

@@ -51,7 +51,7 @@ fn state(ctx: &Ctx, id: TransactionalId, result: Result<Description, ErrorCode>)
 
 fn described(ctx: &Ctx, state: TransactionState, description: &Description) -> TransactionState {
     let partitions = description.partitions.iter();
-    let visible = partitions.filter(|(topic, _)| ctx.allows(Operation::Describe, Resource::Topic, topic));
+    let visible = partitions.filter(|(topic, _)| ctx.audit(Operation::Describe, Resource::Topic, topic));
     let topics = visible.map(|(topic, indexes)| {
         TopicData::default()
             .with_topic(TopicName(text(topic.to_string())))

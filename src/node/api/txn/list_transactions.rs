@@ -54,7 +54,7 @@ pub fn handle(ctx: &Ctx, request: ListTransactionsRequest) -> MaybeReady<ListTra
                 Ok(transactions) => {
                     let is_seen = |transaction: &ListedTransaction| {
                         let id = &transaction.transactional_id;
-                        ctx.allows(Operation::Describe, Resource::TransactionalId, id)
+                        ctx.audit(Operation::Describe, Resource::TransactionalId, id)
                     };
                     listed.extend(transactions.into_iter().filter(is_seen).map(state));
                 }
