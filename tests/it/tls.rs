@@ -2,7 +2,8 @@
 //! replaced while the node runs.
 
 use std::fs;
-use std::net::SocketAddr;
+use std::io::{Read as _, Write as _};
+use std::net::{SocketAddr, TcpStream};
 use std::path::Path;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
@@ -19,6 +20,7 @@ use rustls::pki_types::{CertificateDer, PrivateKeyDer, PrivatePkcs8KeyDer};
 use rustls::{ClientConfig, RootCertStore};
 
 use crate::client::{Client, TIMEOUT};
+use crate::cluster::until;
 use crate::node::Node;
 use crate::records::{batch, create_topic, fetch_request, produce_request};
 
@@ -55,6 +57,7 @@ impl Authority {
         let mut parameters = CertificateParams::new(vec!["localhost".to_owned()]).unwrap();
         parameters.distinguished_name = rcgen::DistinguishedName::new();
         parameters.distinguished_name.push(DnType::CommonName, owner);
+        parameters.serial_number = Some(serial_number(owner));
         let key = KeyPair::generate().unwrap();
         let certificate = parameters.signed_by(&key, &self.0).unwrap();
         Owned {
@@ -62,6 +65,25 @@ impl Authority {
             pem: format!("{}{}", key.serialize_pem(), certificate.pem()),
             key,
         }
+    }
+
+    /// Returns a revocation list in PEM with the certificates of these owners.
+    fn revoke(&self, owners: &[&str]) -> String {
+        let entry = |owner: &&str| rcgen::RevokedCertParams {
+            serial_number: serial_number(owner),
+            revocation_time: rcgen::date_time_ymd(2020, 1, 1),
+            reason_code: None,
+            invalidity_date: None,
+        };
+        let list = rcgen::CertificateRevocationListParams {
+            this_update: rcgen::date_time_ymd(2020, 1, 1),
+            next_update: rcgen::date_time_ymd(3000, 1, 1),
+            crl_number: 1.into(),
+            issuing_distribution_point: None,
+            revoked_certs: owners.iter().map(entry).collect(),
+            key_identifier_method: rcgen::KeyIdMethod::Sha256,
+        };
+        list.signed_by(&self.0).unwrap().pem().unwrap()
     }
 
     /// Returns the configuration of a client that trusts only this authority and has an optional client certificate.
@@ -100,6 +122,10 @@ impl Authority {
         ];
         Node::start_with(&[&settings, more].concat())
     }
+}
+
+fn serial_number(owner: &str) -> rcgen::SerialNumber {
+    rcgen::SerialNumber::from_slice(owner.as_bytes())
 }
 
 fn connect(node: &Node, listener: &str, config: Arc<ClientConfig>) -> Client {
@@ -206,15 +232,68 @@ fn a_key_store_is_exchanged_while_clients_are_served() {
     assert!(is_served(&mut before), "connections outlive it");
 }
 
+#[test]
+fn a_revoked_certificate_is_refused_after_the_list_is_replaced() {
+    let authority = Authority::new();
+    let folder = tempfile::tempdir().unwrap();
+    let [keystore, list] = ["broker.pem", "revoked.pem"].map(|name| folder.path().join(name));
+    fs::write(&keystore, authority.sign("broker").pem).unwrap();
+    fs::write(&list, authority.revoke(&["bob"])).unwrap();
+    let node = authority.node(&keystore, &[("ottla.ssl.crl.location", list.to_str().unwrap())]);
+
+    // The clients keep their session tickets, which must not outlast the list.
+    let [alice, bob] = ["alice", "bob"].map(|owner| authority.client(Some(&authority.sign(owner))));
+    let is_served = |config: &Arc<ClientConfig>| {
+        const API_VERSIONS: &[u8] = b"\0\0\0\x0a\0\x12\0\0\0\0\0\x01\0\0";
+        let session = rustls::ClientConnection::new(config.clone(), "localhost".try_into().unwrap());
+        let socket = TcpStream::connect(node.address_of("SSL")).unwrap();
+        let mut stream = rustls::StreamOwned::new(session.unwrap(), socket);
+        stream.write_all(API_VERSIONS).is_ok() && stream.read_exact(&mut [0; 4]).is_ok()
+    };
+    assert!(is_served(&alice) && !is_served(&bob));
+
+    // Any change of the dynamic settings makes the node check its files at once.
+    fs::write(&list, authority.revoke(&["alice", "carol"])).unwrap();
+    assert_eq!(set_key_store(&node, &keystore).0, 0);
+    until("the list is reloaded", || is_served(&bob));
+    assert!(!is_served(&alice));
+}
+
+#[test]
+fn ottla_check_warns_about_dynamic_settings_without_effect() {
+    const RULES: &str = "listener.name.plaintext.ssl.principal.mapping.rules";
+    const LIMIT: &str = "listener.name.plaintext.max.connections";
+    let folder = tempfile::tempdir().unwrap();
+    let data = folder.path().to_str().unwrap();
+    let mut node = Node::start_with(&[("log.dirs", data)]);
+    for (key, value) in [(RULES, "RULE:^.+$/admin/"), (LIMIT, "100")] {
+        assert_eq!(set_dynamic(&node, key, value).0, 0);
+    }
+    node.close();
+
+    let output = std::process::Command::new(env!("CARGO_BIN_EXE_ottla"))
+        .args(["check", "--override", "listeners=PLAINTEXT://127.0.0.1:0"])
+        .args(["--override", &format!("log.dirs={data}")])
+        .output();
+    let report = String::from_utf8(output.unwrap().stdout).unwrap();
+    assert!(report.contains(&format!("warning  {RULES}: ")), "{report}");
+    assert!(!report.contains(LIMIT), "{report}");
+}
+
 /// Makes the SSL listener load this key store. Returns the error code and the message.
 pub fn set_key_store(node: &Node, location: &Path) -> (i16, String) {
+    set_dynamic(
+        node,
+        "listener.name.ssl.ssl.keystore.location",
+        &location.to_string_lossy(),
+    )
+}
+
+/// Sets a dynamic value of node 1. Returns the error code and the message.
+fn set_dynamic(node: &Node, key: &'static str, value: &str) -> (i16, String) {
     let config = AlterableConfig::default()
-        .with_name(StrBytes::from_static_str(
-            "listener.name.ssl.ssl.keystore.location",
-        ))
-        .with_value(Some(StrBytes::from_string(
-            location.to_string_lossy().into_owned(),
-        )));
+        .with_name(StrBytes::from_static_str(key))
+        .with_value(Some(StrBytes::from_string(value.to_owned())));
     let resource = AlterConfigsResource::default()
         .with_resource_type(4)
         .with_resource_name(StrBytes::from_static_str("1"))

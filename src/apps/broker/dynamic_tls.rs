@@ -1,6 +1,6 @@
 //! Applies the dynamic TLS settings of the listeners to connections to other nodes (KAFKA-8336).
 
-use std::sync::Arc;
+use std::sync::{Arc, OnceLock};
 
 use ottla_config::{BrokerConfig, EffectiveConfig, PeerConnectionSettings, SettingError};
 use ottla_kraft::metadata_publisher::Subscriber;
@@ -15,6 +15,8 @@ use super::peer_settings::{self, PeerSettingsResult};
 /// Updates the TLS settings for connections through one listener when the settings of this node change.
 pub(super) struct DynamicTls {
     file: EffectiveConfig,
+    /// The settings other than the stores, which do not change while the node runs.
+    started: OnceLock<Arc<BrokerConfig>>,
     link: fn(&BrokerConfig) -> Result<PeerConnectionSettings, SettingError>,
     /// `None` if this node cannot connect to other nodes.
     security: Option<Arc<Security>>,
@@ -25,6 +27,7 @@ impl DynamicTls {
     pub fn to_controllers(config: &Arc<BrokerConfig>, settings: &PeerSettingsResult) -> Self {
         Self {
             file: EffectiveConfig::of_file(config.clone()),
+            started: OnceLock::from(config.clone()),
             link: BrokerConfig::controller_link,
             security: settings.as_ref().ok().map(|settings| settings.security.clone()),
             has_applied: false,
@@ -33,6 +36,7 @@ impl DynamicTls {
 
     pub fn to_brokers(config: &Arc<BrokerConfig>, settings: &PeerSettingsResult) -> Self {
         Self {
+            started: OnceLock::new(),
             link: BrokerConfig::broker_link,
             ..Self::to_controllers(config, settings)
         }
@@ -44,8 +48,10 @@ impl DynamicTls {
             return;
         };
         let dynamic = effective(&self.file, image);
-        let file = dynamic.of_logins().unwrap_or_else(|_| self.file.node().clone());
-        match file
+        let at_start = || dynamic.of_logins().unwrap_or_else(|_| self.file.node().clone());
+        match self
+            .started
+            .get_or_init(at_start)
             .with_dynamic_tls(&dynamic)
             .and_then(|config| (self.link)(&config))
         {

@@ -72,7 +72,7 @@ use ottla_wire::service::Service;
 use thiserror::Error;
 use tokio::sync::oneshot;
 use tokio::task::{JoinError, JoinHandle};
-use tracing::{error, info};
+use tracing::{error, info, warn};
 
 use self::assembly::{ListenerSecurity, assemble, replicate};
 use self::broker_role::{BrokerRole, Joining};
@@ -455,10 +455,10 @@ async fn open_listener_security(
     let (config, clock) = (config.clone(), clock.clone());
     spawn_blocking(move || {
         let in_force = effective(&EffectiveConfig::of_file(config.clone()), &image);
-        let of_logins = in_force.of_logins().unwrap_or_else(|why| {
-            error!("ignored dynamic SASL mechanisms, using those of the configuration file: {why}");
-            config
-        });
+        let of_logins = in_force.of_logins().map_err(|mut error| {
+            error.problem += ". Delete the dynamic value with kafka-configs.sh, or override it in the file with the prefix of each listener";
+            error
+        })?;
         let logins = Logins::open(&of_logins)?;
         let tls = TlsListeners::open_or_from_file(&in_force, clock)?;
         let brokers = open_to_brokers(&of_logins, &in_force)?;
@@ -497,6 +497,12 @@ fn publisher(
             let config = limits.replicas.config();
             for key in config.ignored_keys() {
                 error!(key, "ignored an invalid dynamic setting; change or delete it");
+            }
+            for key in config.keys_without_effect() {
+                warn!(
+                    key,
+                    "dynamic setting has no effect; set it in the configuration file"
+                );
             }
             connections.set_admission(&admissions.of(config.as_ref()));
             limits.tls.apply(&config);

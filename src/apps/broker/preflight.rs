@@ -70,6 +70,16 @@ fn voters<'a>(config: &'a BrokerConfig, image: &'a Image) -> impl Iterator<Item 
     stored.chain(config.voters.iter().map(|voter| voter.id))
 }
 
+fn dynamic_keys_without_effect(config: &Arc<BrokerConfig>, image: &Image) -> Vec<String> {
+    let config = effective(&EffectiveConfig::of_file(config.clone()), image);
+    let describe = |key| {
+        format!(
+            "{key}: the dynamic value has no effect. Set it in the configuration file, or delete it with kafka-configs.sh"
+        )
+    };
+    config.keys_without_effect().into_iter().map(describe).collect()
+}
+
 impl Preflight {
     /// Checks the directories, key stores and credentials of a node, which may be running. Directories that are not
     /// formatted are skipped.
@@ -96,6 +106,11 @@ impl Preflight {
             preflight
                 .confirmations
                 .push(releases::compatible_releases(&stored.image));
+        }
+        if let Some(stored) = &stored {
+            preflight
+                .warnings
+                .extend(dynamic_keys_without_effect(config, &stored.image));
         }
         preflight.check_with(config, stored).await
     }

@@ -21,7 +21,7 @@ use anyhow::{Context as _, Result, anyhow};
 use clap::Parser as _;
 use ottla_broker::CreateTopic;
 use ottla_config::broker::NO_FILE;
-use ottla_config::{ClientConfig, ContainerSettings, properties};
+use ottla_config::{ClientConfig, ContainerSettings, JVM_VARIABLES, java_trim, properties};
 use ottla_offline::format::FormatArguments;
 use tracing::info;
 
@@ -225,6 +225,13 @@ impl Container {
         }
         let bitnami = bitnami::Variables::take(&mut variables)?;
         for (name, value) in variables {
+            // System properties and agents are read with the configuration.
+            if JVM_VARIABLES.contains(&name.as_str())
+                && (value.contains("-D") || value.contains("-javaagent"))
+            {
+                continue;
+            }
+
             let matches = |prefix: &&str| name.starts_with(prefix);
             if let Some((reason, _)) = IGNORED.iter().find(|(_, prefixes)| prefixes.iter().any(matches)) {
                 self.ignore(reason, name);
@@ -257,7 +264,7 @@ impl Container {
     fn get(&self, key: &str) -> Option<&str> {
         let variable = self.settings.variables.iter().rfind(|(_, other, _)| other == key);
         let value = variable.map(|(.., value)| value).or(self.file_values.get(key))?;
-        Some(value.trim()).filter(|value| !value.is_empty())
+        Some(java_trim(value)).filter(|value| !value.is_empty())
     }
 
     /// Like [`Self::get`], and removes the variables of the setting.

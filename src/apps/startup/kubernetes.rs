@@ -80,6 +80,7 @@ fn get(path: &str) -> Result<Value> {
     let tls = TlsClientSettings {
         keystore: None,
         key_password: None,
+        revocation_lists: None,
         truststore: Some(StoreLocation::Pem(Path::new(SERVICE_ACCOUNT).join("ca.crt"))),
         versions: vec![TlsVersion::Tls12, TlsVersion::Tls13],
         cipher_suites: Vec::new(),

@@ -6,9 +6,10 @@ use std::collections::BTreeSet;
 use super::broker::BrokerConfig;
 use super::keys;
 use super::settings::Settings;
+use super::value::java_trim;
 
 pub(super) const SUPER_USERS: &str = "super.users";
-const ALLOW_EVERYONE: &str = "allow.everyone.if.no.acl.found";
+pub(super) const ALLOW_EVERYONE: &str = "allow.everyone.if.no.acl.found";
 
 /// Principal of unauthenticated connections.
 pub const ANONYMOUS: &str = "User:ANONYMOUS";
@@ -30,12 +31,12 @@ impl AuthorizerSettings {
             super_users: super_users(config).map(str::to_owned).collect(),
             allows_without_acls: config
                 .raw_value(ALLOW_EVERYONE)
-                .is_some_and(|value| value.trim().eq_ignore_ascii_case("true")),
+                .is_some_and(|value| java_trim(value).eq_ignore_ascii_case("true")),
         })
     }
 }
 
 pub(super) fn super_users(config: &BrokerConfig) -> impl Iterator<Item = &str> {
     let users = config.raw_value(SUPER_USERS).unwrap_or_default();
-    users.split(';').map(str::trim).filter(|user| !user.is_empty())
+    users.split(';').map(java_trim).filter(|user| !user.is_empty())
 }

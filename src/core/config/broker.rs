@@ -93,6 +93,8 @@ pub struct BrokerConfig {
     /// `controller.quorum.bootstrap.servers` as host and port.
     pub bootstrap_controllers: Vec<(String, u16)>,
     pub(super) java: JavaOptions,
+    /// The configuration without the dynamic values that apply at the start, if there are any.
+    pub(super) without_dynamic: Option<Arc<Self>>,
     notices: StartupWarnings,
 }
 
@@ -313,6 +315,7 @@ impl BrokerConfig {
                 .collect(),
             bootstrap_controllers: bootstrap.iter().filter_map(split).collect(),
             java,
+            without_dynamic: None,
             notices: startup_warnings::of(&originals),
             originals,
         })

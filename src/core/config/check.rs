@@ -4,14 +4,16 @@
 //! such as an unsupported authorizer or storage plugin, prevents the start.
 
 use super::authorizer;
-use super::broker::BrokerConfig;
+use super::broker::{BrokerConfig, definition};
 use super::classes;
 use super::error::SettingError;
 use super::group_rules;
+use super::java_restrictions;
 use super::keys::{self, Key};
+use super::providers::check_resolved;
 use super::settings::{Settings, log_retention_ms, log_roll_jitter_ms, log_roll_ms};
 use super::tiered::TieredSettings;
-use super::value::split_list;
+use super::value::{parse_value, split_list};
 
 /// Validates the startup configuration as a whole. Individual values are already validated.
 pub(super) fn rules(config: &BrokerConfig) -> Vec<SettingError> {
@@ -211,9 +213,35 @@ fn migration(config: &BrokerConfig) -> Option<SettingError> {
         .then(|| SettingError::new(KEY, why))
 }
 
+/// Validates the values of listeners with a dot in their name, whose keys cannot be recognized without that name.
+fn values_of_dotted_listeners(config: &BrokerConfig) -> Vec<SettingError> {
+    let mut problems = Vec::new();
+    for listener in config
+        .listeners
+        .all
+        .iter()
+        .filter(|listener| listener.name.contains('.'))
+    {
+        let prefix = format!("listener.name.{}.", listener.name.to_lowercase());
+        problems.extend(config.raw_values().filter_map(|(key, value)| {
+            let def = definition(&format!("listener.name.any.{}", key.strip_prefix(&prefix)?))?;
+            Some(SettingError::new(key, parse_value(def, value).err()?))
+        }));
+    }
+    problems
+}
+
+fn token_secret(config: &BrokerConfig) -> Option<SettingError> {
+    const KEY: Key<Option<String>> = keys::DELEGATION_TOKEN_SECRET_KEY;
+    check_resolved(config, KEY.name(), &config.get(KEY)?).err()
+}
+
 /// Rejects settings that would be dangerous to accept and ignore.
 pub(super) fn refusals(config: &BrokerConfig) -> Vec<SettingError> {
     let mut problems = classes::problems(config);
+    problems.extend(values_of_dotted_listeners(config));
+    problems.extend(java_restrictions::problems(config));
+    problems.extend(token_secret(config));
     problems.extend(authorizer(config));
     problems.extend(migration(config));
     problems.extend(group_rules::assignor_problems(config));

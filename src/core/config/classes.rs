@@ -7,6 +7,7 @@ use super::error::SettingError;
 use super::keys;
 use super::settings::Settings as _;
 use super::synonyms::listener_base;
+use super::value::java_trim;
 
 const PRINCIPAL_BUILDER: &str = "principal.builder.class";
 const DEFAULT_PRINCIPAL_BUILDER: &str =
@@ -16,6 +17,10 @@ const STRIMZI_PRINCIPAL_BUILDER: &str = "io.strimzi.kafka.oauth.server.OAuthKafk
 
 /// Returns the error for a class. `replacement` names the feature of Ottla that is closest to it.
 pub(super) fn unsupported(key: impl Into<String>, class: &str, replacement: &str) -> SettingError {
+    if class.is_empty() {
+        return SettingError::new(key, "the value is empty; name a class");
+    }
+
     let why = format!(
         "Ottla does not support the class {class}, and its rules would not apply without this setting. Keep this node on \
          Apache Kafka until the cluster uses {replacement} instead"
@@ -38,10 +43,13 @@ pub(super) fn problems(config: &BrokerConfig) -> Vec<SettingError> {
         Some(unsupported(key, &class, replacement))
     });
     let builders = config.raw_values().filter_map(|(key, class)| {
-        let is_builder = listener_base(key).unwrap_or(key) == PRINCIPAL_BUILDER;
-        let is_custom = !["", DEFAULT_PRINCIPAL_BUILDER, STRIMZI_PRINCIPAL_BUILDER].contains(&class.trim());
+        // The name of a listener can contain dots.
+        let is_builder = key == PRINCIPAL_BUILDER
+            || listener_base(key).is_some_and(|base| base.ends_with(PRINCIPAL_BUILDER));
+        let class = java_trim(class);
+        let is_custom = ![DEFAULT_PRINCIPAL_BUILDER, STRIMZI_PRINCIPAL_BUILDER].contains(&class);
         let replacement = "ssl.principal.mapping.rules or sasl.kerberos.principal.to.local.rules";
-        (is_builder && is_custom).then(|| unsupported(key, class.trim(), replacement))
+        (is_builder && is_custom).then(|| unsupported(key, class, replacement))
     });
     plugins.chain(builders).collect()
 }

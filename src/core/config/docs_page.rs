@@ -31,10 +31,13 @@ The first value that exists applies: topic or group, dynamic broker setting, dyn
 
 - Settings that begin with `ottla.` exist only in Ottla. Apache Kafka ignores them.
 - Unknown settings are ignored with a warning.
-- Of the JVM options in `KAFKA_OPTS`, these have an effect: `-Djava.security.auth.login.config`, `-Djava.security.krb5.conf`,
+- Of the JVM options in `KAFKA_OPTS` and [the other variables](security.md#options-of-the-jvm), these have an effect:
+  `-Djava.security.auth.login.config` and the properties that its file refers to, `-Djava.security.krb5.conf`,
   `-Djava.security.krb5.realm`, `-Dorg.apache.kafka.sasl.oauthbearer.allowed.urls`, `-Djavax.net.ssl.trustStore` and
   `-Djavax.net.ssl.trustStorePassword` (where the settings name no trust store), and the `-javaagent` of the
-  [JMX exporter](kafka-dashboards.md).
+  [JMX exporter](kafka-dashboards.md). Options that restrict access prevent the start if Ottla cannot apply them.
+- Of the settings for TLS and SASL, only key stores and trust stores change at runtime
+  ([dynamic security settings](security.md#dynamic-settings)).
 ";
 
 fn page() -> String {

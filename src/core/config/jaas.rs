@@ -14,6 +14,7 @@ use std::iter::Peekable;
 use std::str::Chars;
 
 use super::sasl::SaslMechanism;
+use super::value::java_trim;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum LoginModule {
@@ -33,6 +34,11 @@ impl LoginModule {
             SaslMechanism::OAuthBearer => Self::OAuthBearer,
             SaslMechanism::Gssapi => Self::Kerberos,
         }
+    }
+
+    pub fn class(self) -> &'static str {
+        let known = MODULES.iter().find(|(_, module)| *module == self);
+        known.map_or(DIGEST_MODULE, |(class, _)| class)
     }
 }
 
@@ -68,7 +74,7 @@ impl Options {
 
     /// Returns the trimmed value of an option, or `None` if it is missing or blank.
     pub fn get(&self, name: &str) -> Option<&str> {
-        let value = self.0.get(name)?.trim();
+        let value = java_trim(self.0.get(name)?);
         (!value.is_empty()).then_some(value)
     }
 
@@ -91,10 +97,46 @@ impl Options {
         self.0.into_iter().filter_map(user)
     }
 
+    /// Replaces the references to system properties, as Java does for the options in a file.
+    fn expand(mut self, properties: &BTreeMap<String, String>) -> Result<Self, JaasError> {
+        for (option, value) in self.0.iter_mut().filter(|(_, value)| !value.is_empty()) {
+            *value = expand(value, properties).map_err(|property| JaasError::Undefined {
+                option: option.clone(),
+                property: property.to_owned(),
+            })?;
+            if value.is_empty() {
+                return Err(JaasError::Empty(option.clone()));
+            }
+        }
+        Ok(self)
+    }
+
     /// User name and password with which this node logs in to other nodes.
     pub fn client_credentials(mut self) -> Option<(String, String)> {
         Some((self.0.remove("username")?, self.0.remove("password")?))
     }
+}
+
+/// Replaces each `${name}` with the value of that system property. The error is the name of an undefined one.
+fn expand<'a>(text: &'a str, properties: &BTreeMap<String, String>) -> Result<String, &'a str> {
+    let mut expanded = String::new();
+    let mut rest = text;
+
+    while let Some((before, reference)) = rest.split_once("${") {
+        let is_literal = reference.starts_with('{');
+        let Some((name, after)) = reference.split_once(if is_literal { "}}" } else { "}" }) else {
+            break;
+        };
+
+        expanded.push_str(before);
+        match name {
+            _ if is_literal => expanded.extend(["${", name, "}}"]),
+            "/" => expanded.push('/'),
+            _ => expanded.push_str(properties.get(name).ok_or(name)?),
+        }
+        rest = after;
+    }
+    Ok(expanded + rest)
 }
 
 /// Reason why login modules cannot be read. It never contains the value of an option, which may be a password.
@@ -106,6 +148,10 @@ pub(super) enum JaasError {
     Syntax(String),
     #[error("unsupported login module {0}; Ottla supports {known}", known = MODULES.map(|(name, _)| name).join(", "))]
     Module(String),
+    #[error("{option} refers to an undefined system property; add -D{property}=VALUE to KAFKA_OPTS")]
+    Undefined { option: String, property: String },
+    #[error("{0} refers to an empty system property; give it a value")]
+    Empty(String),
     /// An error in a section of a JAAS file.
     #[error("{name}: {source}")]
     Section { name: String, source: Box<JaasError> },
@@ -133,7 +179,8 @@ fn known(class: &str) -> Option<LoginModule> {
 pub(super) struct Sections(BTreeMap<String, Vec<(LoginModule, Options)>>);
 
 impl Sections {
-    pub fn parse(text: &str) -> Result<Self, JaasError> {
+    /// Parses a file. Its options can refer to these system properties.
+    pub fn parse(text: &str, properties: &BTreeMap<String, String>) -> Result<Self, JaasError> {
         let mut tokens = Tokens(text.chars().peekable());
         let mut sections = BTreeMap::new();
         while let Some(token) = tokens.next() {
@@ -143,7 +190,8 @@ impl Sections {
             tokens.sign('{', &format!("after {name}"))?;
             let mut modules = Vec::new();
             while let Some(class) = tokens.word_or('}')? {
-                let options = tokens.options().map_err(|source| JaasError::Section {
+                let options = tokens.options().and_then(|options| options.expand(properties));
+                let options = options.map_err(|source| JaasError::Section {
                     name: name.clone(),
                     source: Box::new(source),
                 })?;
@@ -341,8 +389,8 @@ mod tests {
         fn any_text_is_read_or_refused(text in "[a-z_=;{}\"'\\\\/* \n]{0,60}") {
             let _ = parse(&text);
             let _ = parse(&format!("{PLAIN} required {text}"));
-            let _ = Sections::parse(&text);
-            let _ = Sections::parse(&format!("KafkaServer {{ {PLAIN} required {text}"));
+            let _ = Sections::parse(&text, &BTreeMap::new());
+            let _ = Sections::parse(&format!("KafkaServer {{ {PLAIN} required {text}"), &BTreeMap::new());
         }
     }
 
@@ -393,7 +441,7 @@ mod tests {
             "// of the brokers\nKafkaServer {{\n  com.sun.security.auth.module.Krb5LoginModule required useKeyTab=true;\n  \
              {PLAIN} required user_a=\"x\";\n}};\nsafe.KafkaServer {{ {PLAIN} required user_b=\"y\"; }};\nClient {{ }};"
         );
-        let sections = Sections::parse(&text).unwrap();
+        let sections = Sections::parse(&text, &BTreeMap::new()).unwrap();
         let users = |listener: &str| {
             let options = sections.options(listener, LoginModule::Plain).cloned();
             options.map(|options| options.users().collect::<Vec<_>>())
@@ -412,7 +460,10 @@ mod tests {
             ),
             ("A { }; A { };".to_owned(), "section A only once"),
         ] {
-            let why = Sections::parse(&text).err().expect("an error").to_string();
+            let why = Sections::parse(&text, &BTreeMap::new())
+                .err()
+                .expect("an error")
+                .to_string();
             assert!(why.contains(part) && !why.contains("hush"), "{text}: {why}");
         }
     }

@@ -1,5 +1,5 @@
-//! JVM settings for Apache Kafka that are not in `server.properties`: the system properties in `KAFKA_OPTS`, and the
-//! JAAS file that one of them names. With them, Ottla can run under an existing Kafka service definition.
+//! JVM settings for Apache Kafka that are not in `server.properties`: the options in variables such as `KAFKA_OPTS`,
+//! and the JAAS file that one of them names. With them, Ottla can run under an existing Kafka service definition.
 
 use std::collections::BTreeMap;
 use std::fmt;
@@ -15,11 +15,78 @@ use super::sasl::SaslMechanism;
 use super::sasl::oauth::strimzi;
 use super::tls::StoreLocation;
 
-const VARIABLE: &str = "KAFKA_OPTS";
+/// Variables whose options reach the JVM of a broker. A later one takes precedence. The JVM itself reads those with `JAVA`
+/// in their name, and Kafka's scripts pass the others.
+pub const JVM_VARIABLES: [&str; 10] = [
+    "JAVA_TOOL_OPTIONS",
+    "JDK_JAVA_OPTIONS",
+    "KAFKA_HEAP_OPTS",
+    "KAFKA_JVM_PERFORMANCE_OPTS",
+    "KAFKA_GC_LOG_OPTS",
+    "KAFKA_JMX_OPTS",
+    "KAFKA_LOG4J_OPTS",
+    "KAFKA_OPTS",
+    "EXTRA_ARGS",
+    "_JAVA_OPTIONS",
+];
 pub(super) const LOGIN_FILE: &str = "java.security.auth.login.config";
+
+/// An option of the JVM. The type does not implement `Debug`, because options can contain passwords.
+#[derive(Clone)]
+pub(super) struct JavaOption {
+    pub variable: &'static str,
+    pub text: String,
+}
+
+impl JavaOption {
+    /// Returns the options of all variables, in the order in which the JVM receives them.
+    pub fn all(environment: Environment<'_>) -> Vec<Self> {
+        let of_variable = |variable: &'static str| {
+            // Kafka's scripts do not interpret quotes.
+            let has_quotes = variable.contains("JAVA");
+            let texts = words(&environment(variable).unwrap_or_default(), has_quotes);
+            texts.into_iter().map(move |text| Self { variable, text })
+        };
+        JVM_VARIABLES.into_iter().flat_map(of_variable).collect()
+    }
+
+    /// Returns the name and the value of `-Dname=value`. The value of `-Dname` is empty.
+    pub fn property(&self) -> Option<(&str, &str)> {
+        let definition = self.text.strip_prefix("-D")?;
+        Some(definition.split_once('=').unwrap_or((definition, "")))
+    }
+}
+
+/// Splits a variable at ASCII white space.
+fn words(text: &str, has_quotes: bool) -> Vec<String> {
+    let mut words = Vec::new();
+    let mut word = String::new();
+    let mut quote = None;
+
+    for c in text.chars() {
+        match quote {
+            None if c.is_ascii_whitespace() => words.push(std::mem::take(&mut word)),
+            None if has_quotes && matches!(c, '"' | '\'') => quote = Some(c),
+            Some(opening) if c == opening => quote = None,
+            _ => word.push(c),
+        }
+    }
+    words.push(word);
+
+    words.retain(|word| !word.is_empty());
+    words
+}
+
+/// Returns whether an option of the JVM names a JAAS file.
+pub fn names_jaas_file(environment: Environment<'_>) -> bool {
+    let options = JavaOption::all(environment);
+    let mut properties = options.iter().filter_map(JavaOption::property);
+    properties.any(|(name, _)| name == LOGIN_FILE)
+}
 
 #[derive(Clone, Default)]
 pub(super) struct JavaOptions {
+    options: Vec<JavaOption>,
     /// `-Dname=value`
     properties: BTreeMap<String, String>,
     login_file: Option<Arc<LoginFile>>,
@@ -42,13 +109,12 @@ impl fmt::Debug for JavaOptions {
 
 impl JavaOptions {
     pub fn of(environment: Environment<'_>) -> Self {
-        let options = environment(VARIABLE).unwrap_or_default();
-        // Quotes in `KAFKA_OPTS` are not interpreted, as in Kafka's scripts.
-        let property = |word: &str| {
-            let (name, value) = word.strip_prefix("-D")?.split_once('=')?;
-            Some((name.to_owned(), value.to_owned()))
-        };
-        let properties: BTreeMap<_, _> = options.split_whitespace().filter_map(property).collect();
+        let options = JavaOption::all(environment);
+        let properties = options.iter().filter_map(JavaOption::property);
+        let properties: BTreeMap<_, _> = properties
+            .map(|(name, value)| (name.to_owned(), value.to_owned()))
+            .collect();
+
         let login_file = properties
             .get(LOGIN_FILE)
             .map(|path| Arc::new(LoginFile::read(path, &properties)));
@@ -56,11 +122,17 @@ impl JavaOptions {
             let value = environment(&name.to_uppercase().replace('.', "_"));
             Some((name, value.or_else(|| environment(name))?))
         };
+
         Self {
+            options,
             properties,
             login_file,
             oauth_variables: strimzi::option_names().filter_map(variable).collect(),
         }
+    }
+
+    pub fn options(&self) -> &[JavaOption] {
+        &self.options
     }
 
     /// Returns an option of Strimzi's OAuth library that is set for the whole process.
@@ -103,13 +175,9 @@ impl LoginFile {
         let path = path.trim_start_matches('=');
         let path = path.strip_prefix("file:").unwrap_or(path);
         let text = fs::read_to_string(path).map_err(JaasError::File);
-        // Replaces `${name}` in the file with the value of that system property.
-        let filled =
-            |text: String, (name, value): (&String, &String)| text.replace(&format!("${{{name}}}"), value);
-        let text = text.map(|text| properties.iter().fold(text, filled));
         Self {
             path: path.to_owned(),
-            sections: text.and_then(|text| Sections::parse(&text)),
+            sections: text.and_then(|text| Sections::parse(&text, properties)),
         }
     }
 }

@@ -3,18 +3,9 @@
 use std::collections::BTreeMap;
 
 use super::broker::{OriginalValue, ValueLocation, insert};
+use super::java_options::JavaOption;
 use super::keys;
 use super::providers::Environment;
-
-/// Variables whose options reach the JVM of a broker.
-const OPTION_VARIABLES: [&str; 6] = [
-    "KAFKA_OPTS",
-    "KAFKA_JMX_OPTS",
-    "KAFKA_JVM_PERFORMANCE_OPTS",
-    "KAFKA_HEAP_OPTS",
-    "EXTRA_ARGS",
-    "JAVA_TOOL_OPTIONS",
-];
 
 /// The option `-javaagent:JAR=[HOST:]PORT:FILE`.
 struct Exporter<'a> {
@@ -49,15 +40,14 @@ impl<'a> Exporter<'a> {
 
 /// Returns the values of all `-javaagent` options, with their variables.
 fn agents(environment: Environment<'_>) -> Vec<(&'static str, String)> {
-    let mut agents = Vec::new();
-    for variable in OPTION_VARIABLES {
-        let options = environment(variable).unwrap_or_default();
-        let values = options
-            .split_whitespace()
-            .filter_map(|option| option.strip_prefix("-javaagent:"));
-        agents.extend(values.map(|agent| (variable, agent.to_owned())));
-    }
-    agents
+    let agent = |option: JavaOption| {
+        let agent = option.text.strip_prefix("-javaagent:")?;
+        Some((option.variable, agent.to_owned()))
+    };
+    JavaOption::all(environment)
+        .into_iter()
+        .filter_map(agent)
+        .collect()
 }
 
 /// Adds the address, the file and the version of the exporter, unless these keys are set.

@@ -2,8 +2,8 @@
 //!
 //! Reading order: [`def`] (definition of a key), `defs` (the tables), [`keys`] (their typed constants),
 //! `value` (parsing and formatting),
-//! `synonyms`, [`properties`] and `providers` (the file), `java_options` (JVM settings), [`broker`] (validated
-//! startup configuration), `startup_warnings`, `listeners`, [`tls`], [`sasl`], `peer_connections` (connections to
+//! `synonyms`, [`properties`] and `providers` (the file), `java_options` and `java_restrictions` (JVM settings),
+//! [`broker`] (validated startup configuration), `startup_warnings`, `listeners`, [`tls`], [`sasl`], `peer_connections` (connections to
 //! other nodes), `authorizer`, `console`, `check` (rules that involve several keys), [`effective`] (the file with
 //! dynamic values), [`describe`] (DescribeConfigs), [`alter`] (validation of changes), `client`
 //! (the configuration of clients), [`tiered`], [`balancer`] (settings and state of the balancer), [`releases`] and
@@ -31,9 +31,11 @@ mod describe_kafka;
 mod docs_page;
 pub mod effective;
 mod error;
+mod files;
 mod group_rules;
 mod jaas;
 mod java_options;
+mod java_restrictions;
 mod jmx;
 pub mod keys;
 mod listeners;
@@ -42,6 +44,8 @@ pub mod properties;
 pub mod providers;
 pub mod releases;
 pub mod sasl;
+#[cfg(test)]
+mod security_tests;
 mod settings;
 mod startup_warnings;
 mod suggestions;
@@ -62,6 +66,8 @@ pub use def::{ConfigDef, Kind, Support, UpdateMode, Valid};
 pub use defs::{Scope, find};
 pub use effective::{ClientMetricsSettings, EffectiveConfig, GroupSettings};
 pub use error::{ConfigError, SettingError};
+pub use files::read_bounded;
+pub use java_options::{JVM_VARIABLES, names_jaas_file};
 pub use keys::Key;
 pub use listeners::{Address, Listener, Listeners, SecurityProtocol};
 pub use peer_connections::{Credentials, LoginSettings, PeerConnectionSettings};
@@ -70,4 +76,4 @@ pub use settings::{FromValue, Settings};
 pub use suggestions::{nearest_key, similar_key_in};
 pub use tls::TlsSettings;
 pub use tls::client::TlsClientSettings;
-pub use value::{Value, parse_value};
+pub use value::{Value, java_trim, parse_value};

@@ -8,6 +8,7 @@ use std::str::FromStr;
 
 use super::compound_values::{is_host, split_host_port};
 use super::error::SettingError;
+use super::value::java_trim;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum SecurityProtocol {
@@ -196,10 +197,11 @@ const MAP: &str = "listener.security.protocol.map";
 
 fn protocol_map(settings: &ListenerSettings, controller_names: &[String]) -> Result<Protocols, SettingError> {
     let mut protocols = Protocols::new();
+    let mut spellings = BTreeMap::new();
     for entry in settings
         .protocol_map
         .split(',')
-        .map(str::trim)
+        .map(java_trim)
         .filter(|entry| !entry.is_empty())
     {
         let Some((name, protocol)) = entry.rsplit_once(':') else {
@@ -208,14 +210,30 @@ fn protocol_map(settings: &ListenerSettings, controller_names: &[String]) -> Res
                 format!("'{entry}' is not of the form NAME:PROTOCOL"),
             ));
         };
-        let Some(protocol) = SecurityProtocol::from_name(protocol.trim()) else {
+        let Some(protocol) = SecurityProtocol::from_name(java_trim(protocol)) else {
             return Err(SettingError::new(
                 MAP,
-                format!("Invalid security protocol `{}` defined in {MAP}", protocol.trim()),
+                format!(
+                    "Invalid security protocol `{}` defined in {MAP}",
+                    java_trim(protocol)
+                ),
             ));
         };
-        protocols.insert(name.trim().to_uppercase(), protocol);
+        spellings.insert(java_trim(name), protocol);
     }
+
+    // In Apache Kafka, the last entry wins only among names with the same spelling.
+    for (name, protocol) in spellings {
+        let name = name.to_uppercase();
+        if protocols
+            .insert(name.clone(), protocol)
+            .is_some_and(|other| other != protocol)
+        {
+            let why = format!("listener {name} has two security protocols; remove one");
+            return Err(SettingError::new(MAP, why));
+        }
+    }
+
     let is_secure = |name: &str| {
         SecurityProtocol::from_name(name).is_some_and(|protocol| protocol != SecurityProtocol::Plaintext)
     };

@@ -56,7 +56,7 @@ pub(super) fn problems(config: &BrokerConfig) -> impl Iterator<Item = SettingErr
 }
 
 impl BrokerConfig {
-    /// Returns this configuration with the dynamic TLS settings of all listeners. They also apply to connections to other
+    /// Returns this configuration with the dynamic stores of all listeners. They also apply to connections to other
     /// nodes (KAFKA-8336). Blocks if they refer to a config provider, and fails if that cannot resolve them.
     pub fn with_dynamic_tls(&self, dynamic: &EffectiveConfig) -> Result<Self, SettingError> {
         let values: Vec<_> = dynamic.dynamic_tls("").collect::<Result<_, _>>()?;

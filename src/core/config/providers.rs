@@ -16,8 +16,9 @@ use ottla_pattern::{JavaPattern, Limits};
 use super::broker::BrokerConfig;
 use super::defs::{self, Scope};
 use super::error::SettingError;
+use super::files::{FILE_BYTES_MAX, read_bounded};
 use super::properties;
-use super::synonyms::listener_base;
+use super::synonyms::store_key;
 use super::value::split_list;
 
 /// Lookup of environment variables, passed as a parameter.
@@ -44,7 +45,10 @@ pub fn set_kubernetes_reader(reader: KubernetesReader) {
 pub(super) struct Providers<'a> {
     by_name: BTreeMap<String, Provider>,
     environment: Environment<'a>,
+    read: ReadFile,
 }
+
+type ReadFile = fn(&Path) -> io::Result<Vec<u8>>;
 
 enum Provider {
     Environment { allowed: Option<JavaPattern> },
@@ -62,6 +66,8 @@ pub(super) enum ReferenceError {
     Properties { path: PathBuf, source: io::Error },
     #[error("Could not read file {}: {source}", .path.display())]
     File { path: PathBuf, source: io::Error },
+    #[error("the resolved value is larger than {} MiB", FILE_BYTES_MAX >> 20)]
+    TooLarge,
     #[error("Could not read {key} of the {kind:?} {path}: {why}")]
     Kubernetes {
         kind: KubernetesObject,
@@ -88,7 +94,11 @@ impl<'a> Providers<'a> {
             let provider = Provider::new(&name, settings)?;
             by_name.insert(name, provider);
         }
-        Ok(Self { by_name, environment })
+        Ok(Self {
+            by_name,
+            environment,
+            read: |path| std::fs::read(path),
+        })
     }
 
     /// Replaces all references to configured providers. References that cannot be resolved remain unchanged.
@@ -100,6 +110,9 @@ impl<'a> Providers<'a> {
             match self.look_up(reference)? {
                 Some(text) => out.push_str(&text),
                 None => out.push_str(&format!("${{{reference}}}")),
+            }
+            if out.len() as u64 > FILE_BYTES_MAX {
+                return Err(ReferenceError::TooLarge);
             }
             rest = after;
         }
@@ -134,11 +147,11 @@ impl<'a> Providers<'a> {
                     })
             }
             Provider::File { allowed } => match permitted(path, allowed.as_deref()) {
-                Some(path) => property_of(&path, key),
+                Some(path) => property_of(&path, key, self.read),
                 None => Ok(None),
             },
             Provider::Directory { allowed } => match permitted(path, allowed.as_deref()) {
-                Some(path) => content_of(&path, key),
+                Some(path) => content_of(&path, key, self.read),
                 None => Ok(None),
             },
         }
@@ -187,7 +200,7 @@ pub(super) fn resolve_tls_secret(
     key: &str,
     value: &str,
 ) -> Result<String, SettingError> {
-    let def = listener_base(key).and_then(|base| defs::find(Scope::Broker, base));
+    let def = store_key(key).and_then(|base| defs::find(Scope::Broker, base));
     if !def.is_some_and(|def| def.is_sensitive()) || next_reference(value).is_none() {
         return Ok(value.to_owned());
     }
@@ -195,8 +208,31 @@ pub(super) fn resolve_tls_secret(
         .raw_values()
         .map(|(key, value)| (key.to_owned(), value.to_owned()));
     let environment = |name: &str| std::env::var(name).ok();
-    let resolved = Providers::from_settings(&settings.collect(), &environment)?.resolve(value);
-    resolved.map_err(|error| SettingError::new(key, error))
+    let providers = Providers {
+        read: read_bounded,
+        ..Providers::from_settings(&settings.collect(), &environment)?
+    };
+    providers
+        .resolve(value)
+        .map_err(|error| SettingError::new(key, error))
+}
+
+/// Rejects a secret with which clients are verified if a provider has not resolved a reference in it. The text of the
+/// reference would be the secret.
+pub(super) fn check_resolved(config: &BrokerConfig, key: &str, secret: &str) -> Result<(), SettingError> {
+    let mut rest = secret;
+    while let Some((_, reference, after)) = next_reference(rest) {
+        if let Some((provider, _)) = reference.split_once(':')
+            && config.is_set(&format!("config.providers.{provider}.class"))
+        {
+            let why = format!(
+                "${{{reference}}} has no value, and its text would be the secret. Define the value, and list {provider} in config.providers"
+            );
+            return Err(SettingError::new(key, why));
+        }
+        rest = after;
+    }
+    Ok(())
 }
 
 /// Returns the text before the next `${..}`, its content, and the text after it.
@@ -251,8 +287,12 @@ fn normalized(path: &Path) -> PathBuf {
     out
 }
 
-fn property_of(path: &Path, key: &str) -> Result<Option<String>, ReferenceError> {
-    let text = std::fs::read_to_string(path);
+fn text_of(path: &Path, read: ReadFile) -> io::Result<String> {
+    String::from_utf8(read(path)?).map_err(|_| io::Error::other("the file is not in UTF-8"))
+}
+
+fn property_of(path: &Path, key: &str, read: ReadFile) -> Result<Option<String>, ReferenceError> {
+    let text = text_of(path, read);
     let entries = text.and_then(|text| properties::parse(&text).map_err(io::Error::other));
     let entries = entries.map_err(|source| ReferenceError::Properties {
         path: path.to_owned(),
@@ -281,13 +321,13 @@ fn entry_of(kind: KubernetesObject, path: &str, key: &str) -> Result<String, Str
     joined.ok_or_else(|| "it has no such entry".to_owned())
 }
 
-fn content_of(directory: &Path, key: &str) -> Result<Option<String>, ReferenceError> {
+fn content_of(directory: &Path, key: &str, read: ReadFile) -> Result<Option<String>, ReferenceError> {
     let file = directory.join(key);
     // The key must be a file directly in the directory, so that `..` cannot escape from it.
     if file.parent() != Some(directory) || !file.is_file() {
         return Ok(None);
     }
-    let text = std::fs::read_to_string(&file);
+    let text = text_of(&file, read);
     text.map(Some)
         .map_err(|source| ReferenceError::File { path: file, source })
 }

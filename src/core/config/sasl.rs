@@ -19,7 +19,9 @@ use super::error::SettingError;
 use super::jaas::Options;
 use super::keys::{self, Key};
 use super::listeners::Listener;
+use super::providers::check_resolved;
 use super::settings::{FromValue, Settings as _, value_or_default};
+use super::value::java_trim;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum SaslMechanism {
@@ -88,6 +90,7 @@ pub(super) fn check(config: &BrokerConfig) -> Findings {
     let mut findings = Findings::default();
     for listener in &config.listeners.all {
         if listener.protocol.has_sasl() {
+            let config = config.for_listener(listener);
             Reader { config, listener }.settings(&mut findings);
         }
     }
@@ -100,7 +103,7 @@ impl BrokerConfig {
         if !listener.protocol.has_sasl() {
             return SaslSettings::default();
         }
-        let config = self;
+        let config = self.for_listener(listener);
         Reader { config, listener }.settings(&mut Findings::default())
     }
 }
@@ -138,7 +141,7 @@ impl Reader<'_> {
         for mechanism in &mechanisms {
             let options = self.login_module(*mechanism, findings);
             match mechanism {
-                SaslMechanism::Plain => plain_users.extend(options.into_iter().flat_map(Options::users)),
+                SaslMechanism::Plain => plain_users = self.plain_users(options, findings),
                 SaslMechanism::OAuthBearer => tokens = self.token_rules(options.as_ref(), findings),
                 SaslMechanism::Gssapi => kerberos = self.kerberos(options.as_ref(), findings),
                 SaslMechanism::ScramSha256 | SaslMechanism::ScramSha512 => {}
@@ -158,6 +161,15 @@ impl Reader<'_> {
             message_bytes_max: usize::try_from(self.get(None, keys::SASL_SERVER_MAX_RECEIVE_SIZE))
                 .unwrap_or(usize::MAX),
         }
+    }
+
+    fn plain_users(&self, options: Option<Options>, findings: &mut Findings) -> Vec<(String, String)> {
+        let users: Vec<_> = options.into_iter().flat_map(Options::users).collect();
+
+        let key = self.key(Some(SaslMechanism::Plain), keys::SASL_JAAS_CONFIG);
+        let unresolved = |(_, password): &(String, String)| check_resolved(self.config, &key, password).err();
+        findings.problems.extend(users.iter().filter_map(unresolved));
+        users
     }
 
     fn mechanisms(&self, findings: &mut Findings) -> Vec<SaslMechanism> {
@@ -218,7 +230,7 @@ impl Reader<'_> {
     /// of its options.
     fn login_module(&self, mechanism: SaslMechanism, findings: &mut Findings) -> Option<Options> {
         let handler = self.key(Some(mechanism), HANDLER);
-        if let Some(class) = self.config.raw_value(&handler).map(str::trim)
+        if let Some(class) = self.config.raw_value(&handler).map(java_trim)
             && mechanism != SaslMechanism::OAuthBearer
             && !is_default_handler(mechanism, class)
         {

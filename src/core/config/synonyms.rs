@@ -1,6 +1,8 @@
 //! Synonyms of configuration keys: topic keys and the broker keys that contain their defaults, and broker keys for the
 //! same setting in milliseconds, minutes and hours.
 
+use super::alter::is_security_key;
+
 /// Returns the broker keys for the same setting, in order of precedence. A listener-specific key
 /// (`listener.name.<listener>.<key>`) is followed by the general key.
 pub fn broker_synonyms(name: &str) -> Vec<String> {
@@ -32,6 +34,15 @@ pub fn broker_synonyms_without_listeners(name: &str) -> Vec<&str> {
 pub fn listener_base(name: &str) -> Option<&str> {
     let rest = name.strip_prefix("listener.name.")?;
     rest.split_once('.').map(|(_, base)| base)
+}
+
+/// Returns the key of a key store or trust store that follows the prefix of a listener, whose name can contain dots.
+pub(super) fn store_key(name: &str) -> Option<&str> {
+    let mut base = listener_base(name)?;
+    while !is_security_key(base) {
+        (_, base) = base.split_once('.')?;
+    }
+    Some(base)
 }
 
 /// Returns the broker key that contains the default of a topic key.

@@ -21,7 +21,7 @@ use super::listeners::{Listener, SecurityProtocol};
 use super::providers::resolve_tls_secret;
 use super::sasl::Findings;
 use super::settings::Settings;
-use super::synonyms::listener_base;
+use super::synonyms::store_key;
 use super::value::{Value, parse_value};
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -61,17 +61,19 @@ impl StoreLocation {
 
     /// Returns the modification time and size of the store's file, to detect changes. Blocks on disk I/O.
     pub fn stamp(&self) -> Option<(SystemTime, u64)> {
-        let of_file = |path: &Path| {
-            let metadata = fs::metadata(path).ok()?;
-            Some((metadata.modified().ok()?, metadata.len()))
-        };
         let path = self.path()?;
         if !path.is_dir() {
-            return of_file(path);
+            return file_stamp(path);
         }
-        let [chain, key] = PEM_DIRECTORY_FILES.map(|name| of_file(&path.join(name)));
+        let [chain, key] = PEM_DIRECTORY_FILES.map(|name| file_stamp(&path.join(name)));
         Some((chain?.0.max(key?.0), chain?.1 + key?.1))
     }
+}
+
+/// Returns the modification time and size of a file, to detect changes. Blocks on disk I/O.
+pub fn file_stamp(path: &Path) -> Option<(SystemTime, u64)> {
+    let metadata = fs::metadata(path).ok()?;
+    Some((metadata.modified().ok()?, metadata.len()))
 }
 
 /// TLS settings of one listener. The type does not implement `Debug`, because it contains passwords.
@@ -82,6 +84,8 @@ pub struct TlsSettings {
     pub key_password: Option<String>,
     /// If `None`, the certificate authorities of the operating system are trusted.
     pub truststore: Option<StoreLocation>,
+    /// `ottla.ssl.crl.location`
+    pub revocation_lists: Option<PathBuf>,
     pub client_auth: ClientAuth,
     pub versions: Vec<TlsVersion>,
     /// Java's names of the enabled cipher suites, from [`CIPHER_SUITES`]. If empty, all of them are enabled.
@@ -112,6 +116,8 @@ const PROTOCOLS: &[&str] = &[
     "TLS", "TLSv1", "TLSv1.1", "TLSv1.2", "TLSv1.3", "SSL", "SSLv2", "SSLv3",
 ];
 const DEFAULT_ENGINE: &str = "org.apache.kafka.common.security.ssl.DefaultSslEngineFactory";
+/// Names of the algorithms with which Java's own provider validates certificates.
+const TRUST_ALGORITHMS: &[&str] = &["PKIX", "SunPKIX", "SunX509", "X509", "X.509"];
 const VERSIONS: Key<Vec<String>> = keys::SSL_ENABLED_PROTOCOLS;
 const SUITES: Key<Vec<String>> = keys::SSL_CIPHER_SUITES;
 const CLIENT_AUTH: Key<String> = keys::SSL_CLIENT_AUTH;
@@ -121,7 +127,7 @@ pub(super) fn check(config: &BrokerConfig) -> Findings {
     let mut findings = Findings::default();
     for listener in config.listeners.all.iter().filter(|l| l.protocol.has_tls()) {
         let reader = Reader {
-            lookup: &|key| config.raw_value(key),
+            lookup: &|key| config.for_listener(listener).raw_value(key),
             listener,
         };
         match reader.settings() {
@@ -140,6 +146,27 @@ pub(super) fn check(config: &BrokerConfig) -> Findings {
     findings
 }
 
+/// Returns the name of a listener that verifies certificates without revocation lists.
+pub(super) fn listener_without_revocation(config: &BrokerConfig) -> Option<String> {
+    let lookup = &|key: &str| config.raw_value(key);
+    let to_controllers = config.controller_link().ok().map(|link| link.listener);
+
+    let mut listeners = config.listeners.all.iter().chain(&to_controllers);
+    let found = listeners.find(|&listener| {
+        let reader = Reader { lookup, listener };
+        let is_between_nodes = listener.is_controller || listener.name == config.listeners.inter_broker;
+        let verifies = is_between_nodes || reader.client_auth() != ClientAuth::None;
+        listener.protocol.has_tls() && verifies && reader.revocation_lists().is_none()
+    });
+    found.map(|listener| listener.name.clone())
+}
+
+/// Returns whether the listener refuses clients without a certificate.
+pub(super) fn requires_certificates(config: &BrokerConfig, listener: &Listener) -> bool {
+    let lookup = &|key: &str| config.raw_value(key);
+    listener.protocol.has_tls() && Reader { lookup, listener }.client_auth() == ClientAuth::Required
+}
+
 fn public_clients(listener: &Listener) -> SettingError {
     let why = format!(
         "not set, so listener {} accepts client certificates of every certificate authority of the operating system",
@@ -149,32 +176,50 @@ fn public_clients(listener: &Listener) -> SettingError {
 }
 
 impl EffectiveConfig {
-    /// Returns the dynamic TLS settings of the listeners that `prefix` selects, with the secrets from config providers. Blocks.
+    /// Returns the dynamic settings for the stores of the listeners that `prefix` selects, with the secrets from config providers. Blocks.
     pub(super) fn dynamic_tls(
         &self,
         prefix: &str,
     ) -> impl Iterator<Item = Result<(&str, String), SettingError>> {
-        let is_tls = |key: &str| listener_base(key).is_some_and(|base| base.starts_with("ssl."));
         let pairs = self
             .broker_pairs()
-            .filter(move |(key, _)| key.starts_with(prefix) && is_tls(key));
+            .filter(move |(key, _)| key.starts_with(prefix) && store_key(key).is_some());
         pairs.map(|(key, value)| Ok((key, resolve_tls_secret(self.node(), key, value)?)))
     }
 
-    /// Returns the effective TLS settings of a listener. Blocks if they refer to a config provider.
+    /// Returns the TLS settings with which a listener starts. Blocks if they refer to a config provider.
     pub fn tls(&self, listener: &Listener) -> Result<TlsSettings, SettingError> {
-        let prefix = format!("listener.name.{}.", listener.name.to_lowercase());
-        let dynamic: BTreeMap<_, _> = self.dynamic_tls(&prefix).collect::<Result<_, _>>()?;
-        let lookup = &|key: &str| dynamic.get(key).map(String::as_str).or_else(|| self.text(key));
-        let mut settings = Reader { lookup, listener }.settings()?;
-        settings.truststore = settings.truststore.or_else(|| self.node().java.truststore());
-        Ok(settings)
+        self.tls_of(self.at_start().for_listener(listener), listener)
     }
 
-    /// Returns the effective `ssl.client.auth` of a listener, even if its other TLS settings are invalid.
-    pub fn tls_client_auth(&self, listener: &Listener) -> ClientAuth {
-        let lookup = &|key: &str| self.text(key);
-        Reader { lookup, listener }.client_auth()
+    /// Returns the settings of a running listener with the current stores. As in Kafka, nothing else changes at runtime.
+    pub fn reloaded_tls(
+        &self,
+        listener: &Listener,
+        running: &TlsSettings,
+    ) -> Result<TlsSettings, SettingError> {
+        let current = self.tls_of(self.node(), listener)?;
+        Ok(TlsSettings {
+            keystore: current.keystore,
+            key_password: current.key_password,
+            truststore: current.truststore,
+            ..running.clone()
+        })
+    }
+
+    fn tls_of(&self, config: &BrokerConfig, listener: &Listener) -> Result<TlsSettings, SettingError> {
+        let prefix = format!("listener.name.{}.", listener.name.to_lowercase());
+        let stores: BTreeMap<_, _> = self.dynamic_tls(&prefix).collect::<Result<_, _>>()?;
+        let lookup = &|key: &str| {
+            stores
+                .get(key)
+                .map(String::as_str)
+                .or_else(|| config.raw_value(key))
+        };
+
+        let mut settings = Reader { lookup, listener }.settings()?;
+        settings.truststore = settings.truststore.or_else(|| config.java.truststore());
+        Ok(settings)
     }
 
     /// Adds the source of the value to an error in the TLS settings of a listener, and the listener prefix to its key if
@@ -194,7 +239,16 @@ struct Reader<'a> {
 impl Reader<'_> {
     fn settings(&self) -> Result<TlsSettings, SettingError> {
         self.check_engine()?;
-        let (client_auth, truststore) = (self.client_auth(), self.truststore()?);
+        self.check_providers()?;
+
+        let client_auth = self.client_auth();
+        let truststore = self.truststore()?;
+        if client_auth != ClientAuth::None && truststore.is_none() && self.get(TRUSTSTORE.location).is_some()
+        {
+            let why = "the value is empty; name the file with the certificate authorities of the clients";
+            return Err(SettingError::new(TRUSTSTORE.location, why));
+        }
+
         let keystore = self.keystore()?.ok_or_else(|| {
             let why = format!("listener {} requires a key store", self.listener.name);
             SettingError::new(KEYSTORE.location, why)
@@ -203,6 +257,7 @@ impl Reader<'_> {
             keystore,
             key_password: self.get(keys::SSL_KEY_PASSWORD),
             truststore,
+            revocation_lists: self.revocation_lists(),
             client_auth,
             versions: self.versions()?,
             cipher_suites: self.cipher_suites()?,
@@ -229,6 +284,42 @@ impl Reader<'_> {
             ));
         }
         Ok(())
+    }
+
+    /// Rejects other implementations of TLS than that of Java, which can have their own rules for certificates.
+    fn check_providers(&self) -> Result<(), SettingError> {
+        let algorithm = self.get(keys::SSL_TRUSTMANAGER_ALGORITHM);
+        let is_known = TRUST_ALGORITHMS
+            .iter()
+            .any(|known| known.eq_ignore_ascii_case(&algorithm));
+        let custom = [
+            (
+                keys::SSL_TRUSTMANAGER_ALGORITHM.name(),
+                (!is_known).then_some(algorithm),
+            ),
+            (
+                keys::SSL_PROVIDER.name(),
+                self.get(keys::SSL_PROVIDER).filter(|name| name != "SunJSSE"),
+            ),
+            (
+                keys::SECURITY_PROVIDERS.name(),
+                self.get(keys::SECURITY_PROVIDERS)
+                    .filter(|names| !names.is_empty()),
+            ),
+        ];
+
+        let Some((key, value)) = custom.into_iter().find_map(|(key, value)| Some((key, value?))) else {
+            return Ok(());
+        };
+        let why = format!(
+            "Ottla does not support \"{value}\", which may refuse certificates that the trust store verifies. Remove the setting if \
+             the trust store is sufficient, or keep this node on Apache Kafka"
+        );
+        Err(SettingError::new(key, why))
+    }
+
+    fn revocation_lists(&self) -> Option<PathBuf> {
+        self.get(keys::OTTLA_SSL_CRL_LOCATION).map(PathBuf::from)
     }
 
     fn keystore(&self) -> Result<Option<StoreLocation>, SettingError> {
@@ -309,14 +400,15 @@ impl Reader<'_> {
 
     /// Returns the client authentication mode. As in Kafka, SASL_SSL listeners only use the listener-specific key.
     fn client_auth(&self) -> ClientAuth {
-        let text = match self.listener.protocol {
-            SecurityProtocol::SaslSsl => (self.lookup)(&self.own(CLIENT_AUTH.name())).map(str::to_owned),
-            _ => Some(self.get(CLIENT_AUTH)),
-        };
-        match text.as_deref() {
-            Some("required") => ClientAuth::Required,
-            Some("requested") => ClientAuth::Requested,
-            _ => ClientAuth::None,
+        let has_own = (self.lookup)(&self.own(CLIENT_AUTH.name())).is_some();
+        if self.listener.protocol == SecurityProtocol::SaslSsl && !has_own {
+            return ClientAuth::None;
+        }
+
+        match self.get(CLIENT_AUTH).as_str() {
+            "none" => ClientAuth::None,
+            "requested" => ClientAuth::Requested,
+            _ => ClientAuth::Required,
         }
     }
 

@@ -84,7 +84,10 @@ pub fn split_list(text: &str) -> Vec<String> {
     if text.is_empty() {
         return Vec::new();
     }
-    text.split(',').map(|item| item.trim().to_owned()).collect()
+    // The class `\s` of Java's patterns.
+    let is_space = |c: char| matches!(c, ' ' | '\t'..='\r');
+    let items = text.split(',').map(|item| item.trim_matches(is_space));
+    items.map(str::to_owned).collect()
 }
 
 fn parse_kind(name: &str, kind: Kind, text: &str) -> Result<Value, ConfigError> {
@@ -208,8 +211,9 @@ fn check_list(name: &str, items: &[String], allowed: &[&str], may_be_empty: bool
     Ok(())
 }
 
-/// Java's `String.trim`: removes all characters up to and including the space character (U+0020).
-fn java_trim(text: &str) -> &str {
+/// Java's `String.trim`: removes all characters up to and including the space character (U+0020). Rust's `trim` also
+/// removes Unicode spaces, which would give two users the same principal.
+pub fn java_trim(text: &str) -> &str {
     text.trim_matches(|c: char| c <= ' ')
 }
 

@@ -1,19 +1,17 @@
 //! TLS configuration of the listeners, and its reload at runtime: when the settings are changed, as in Kafka, and also
-//! when the files of the key stores or trust stores change, because certificates that expire unnoticed cause cluster
+//! when the files of the key stores, trust stores or revocation lists change, because certificates that expire unnoticed cause cluster
 //! outages.
 //!
 //! Existing connections keep the certificates of their handshake. A store that does not meet Kafka's conditions is
 //! rejected, and the previous one stays in use. All functions may block on the disk, except [`TlsListeners::identity`].
 
-use std::fs;
-use std::path::Path;
 use std::sync::Arc;
 use std::time::{Duration, SystemTime};
 
 use arc_swap::ArcSwap;
 use ottla_base::Clock;
-use ottla_config::tls::ClientAuth;
-use ottla_config::{EffectiveConfig, Listener, SettingError, TlsSettings};
+use ottla_config::tls::{ClientAuth, StoreLocation, file_stamp};
+use ottla_config::{EffectiveConfig, Listener, SettingError, TlsSettings, read_bounded};
 use ottla_security::tls::{Identity, ReplacementError, TrustError};
 use ottla_tasks::spawn_blocking;
 use parking_lot::Mutex;
@@ -57,8 +55,8 @@ struct TlsListener {
 #[derive(PartialEq)]
 struct Loaded {
     settings: TlsSettings,
-    /// Modification time and size of the key store and the trust store.
-    files: [Option<(SystemTime, u64)>; 2],
+    /// Modification time and size of the key store, the trust store and the revocation lists.
+    files: [Option<(SystemTime, u64)>; 3],
 }
 
 impl TlsListeners {
@@ -98,19 +96,23 @@ impl TlsListeners {
     /// Like [`Self::open`], but a listener uses the stores of the configuration file if its dynamic ones are unusable. The node must run to
     /// accept a correction of its dynamic settings.
     pub fn open_or_from_file(config: &EffectiveConfig, clock: Arc<dyn Clock>) -> Result<Self, SettingError> {
-        let of_file = EffectiveConfig::of_file(config.node().clone());
+        let of_file = EffectiveConfig::of_file(config.of_logins()?);
         Self::open_with(config, clock, |listener| {
             load(listener, config).or_else(|why| {
-                // The fallback must not admit clients without a certificate.
-                let client_auth = config.tls_client_auth(listener);
-                let fallback = load(listener, &of_file).ok();
-                let Some(fallback) =
-                    fallback.filter(|(loaded, _)| loaded.settings.client_auth == client_auth)
-                else {
+                let Ok((loaded, identity)) = load(listener, &of_file) else {
                     return Err(why);
                 };
+                if !may_fall_back(config.tls(listener).ok(), &loaded.settings) {
+                    let problem = format!(
+                        "{}. The trust store of the configuration file may accept other clients than the dynamic one. To start with it \
+                         anyway, remove the file of the dynamic one, or set ssl.client.auth=none for listener {}",
+                        why.problem, listener.name
+                    );
+                    return Err(SettingError::new(why.key, problem));
+                }
+
                 error!("ignored dynamic TLS settings, using those of the configuration file: {why}");
-                Ok(fallback)
+                Ok((loaded, identity))
             })
         })
     }
@@ -134,6 +136,7 @@ impl TlsListeners {
         };
         let now = now(&*self.clock);
         identity.check_mutual_trust(&identity, now)?;
+        identity.check_revocation(now)?;
         identity
             .check_default_trust(now)
             .map_err(TrustError::NoTrustStore)?;
@@ -190,12 +193,15 @@ impl TlsListener {
         config: &EffectiveConfig,
         now: UnixTime,
     ) -> Result<Option<(Loaded, Identity)>, ReloadError> {
-        let current = Loaded::read_settings(&self.listener, config)?;
-        if current == *self.loaded.lock() {
+        let running = self.loaded.lock().settings.clone();
+        let locate = |error| config.locate_tls(&self.listener, error);
+        let loaded = Loaded::of(config.reloaded_tls(&self.listener, &running).map_err(locate)?);
+        if loaded == *self.loaded.lock() {
             return Ok(None);
         }
-        let (loaded, next) = load(&self.listener, config)?;
-        let had_trust_store = self.loaded.lock().settings.truststore.is_some();
+
+        let next = Identity::load(&loaded.settings, &read_bounded).map_err(locate)?;
+        let had_trust_store = running.truststore.is_some();
         if had_trust_store
             && loaded.settings.truststore.is_none()
             && loaded.settings.client_auth != ClientAuth::None
@@ -260,34 +266,53 @@ impl TlsListener {
 impl Loaded {
     /// Returns the names of the stores whose file or location has changed.
     fn changed_stores(&self, before: &Self) -> Vec<&'static str> {
-        let ([keys, trust], [old_keys, old_trust]) = (self.files, before.files);
+        let [keys, trust, lists] = self.files;
+        let [old_keys, old_trust, old_lists] = before.files;
         let (new, old) = (&self.settings, &before.settings);
         let keys = (keys != old_keys || new.keystore != old.keystore).then_some("key store");
         let trust = (trust != old_trust || new.truststore != old.truststore).then_some("trust store");
-        keys.into_iter().chain(trust).collect()
+        let lists = (lists != old_lists).then_some("revocation lists");
+        [keys, trust, lists].into_iter().flatten().collect()
     }
 
-    fn read_settings(listener: &Listener, config: &EffectiveConfig) -> Result<Self, SettingError> {
-        let settings = config.tls(listener);
-        let settings = settings.map_err(|error| config.locate_tls(listener, error))?;
-        let truststore = settings.truststore.as_ref();
-        Ok(Self {
+    /// Call this before reading the files, so that the next check detects a change in between.
+    fn of(settings: TlsSettings) -> Self {
+        Self {
             files: [
                 settings.keystore.stamp(),
-                truststore.and_then(|store| store.stamp()),
+                settings.truststore.as_ref().and_then(StoreLocation::stamp),
+                settings.revocation_lists.as_deref().and_then(file_stamp),
             ],
             settings,
-        })
+        }
     }
 }
 
 fn load(listener: &Listener, config: &EffectiveConfig) -> Result<(Loaded, Identity), SettingError> {
-    // The file metadata is read before the contents, so a change in between is detected by the next check.
-    let loaded = Loaded::read_settings(listener, config)?;
-    let read = |path: &Path| fs::read(path);
-    let identity = Identity::load(&loaded.settings, &read);
-    let identity = identity.map_err(|error| config.locate_tls(listener, error))?;
+    let locate = |error| config.locate_tls(listener, error);
+    let loaded = Loaded::of(config.tls(listener).map_err(locate)?);
+    let identity = Identity::load(&loaded.settings, &read_bounded).map_err(locate)?;
     Ok((loaded, identity))
+}
+
+/// Returns whether the stores of the file admit no client that Apache Kafka refuses. It can read stores that Ottla cannot,
+/// but also uses those of the file if a dynamic one is missing. `dynamic` is `None` if the settings are invalid.
+fn may_fall_back(dynamic: Option<TlsSettings>, of_file: &TlsSettings) -> bool {
+    if of_file.client_auth == ClientAuth::None {
+        return true;
+    }
+    let Some(dynamic) = dynamic else {
+        return false;
+    };
+
+    // Apache Kafka resolves a reference to a config provider in a path.
+    let is_missing = |store: &StoreLocation| {
+        let path = store.path().filter(|path| !path.to_string_lossy().contains("${"));
+        path.is_some_and(|path| !path.exists())
+    };
+    let has_missing_store =
+        is_missing(&dynamic.keystore) || dynamic.truststore.as_ref().is_some_and(is_missing);
+    dynamic.truststore == of_file.truststore || has_missing_store && of_file.truststore.is_some()
 }
 
 fn now(clock: &dyn Clock) -> UnixTime {
@@ -297,6 +322,9 @@ fn now(clock: &dyn Clock) -> UnixTime {
 
 #[cfg(test)]
 mod tests {
+    use std::fs;
+    use std::path::Path;
+
     use ottla_base::SystemClock;
     use ottla_config::{BrokerConfig, Source};
 
@@ -312,7 +340,7 @@ mod tests {
         fs::write(path, format!("{}{}", key.serialize_pem(), certificate.pem())).unwrap();
     }
 
-    fn config(path: &Path) -> EffectiveConfig {
+    fn config(path: &Path, more: &[(&str, &str)]) -> EffectiveConfig {
         let path = path.to_string_lossy().into_owned();
         let overrides = [
             ("listeners", "PLAINTEXT://:9092,SAFE://:9094,CONTROLLER://:9093"),
@@ -323,7 +351,8 @@ mod tests {
             ("ssl.keystore.type", "PEM"),
             ("listener.name.safe.ssl.keystore.location", &path),
         ];
-        let overrides = overrides.map(|(key, value)| (key.to_owned(), value.to_owned()));
+        let owned = |(key, value): &(&str, &str)| ((*key).to_owned(), (*value).to_owned());
+        let overrides = Vec::from_iter(overrides.iter().chain(more).map(owned));
         let loaded = BrokerConfig::load(&Source {
             file: None,
             overrides: &overrides,
@@ -336,7 +365,7 @@ mod tests {
     fn replaced_key_stores_are_reloaded_if_valid() {
         let folder = tempfile::tempdir().unwrap();
         let path = folder.path().join("key.pem");
-        let config = config(&path);
+        let config = config(&path, &[]);
         let refusal = TlsListeners::open(&config, Arc::new(SystemClock))
             .err()
             .unwrap()
@@ -372,26 +401,84 @@ mod tests {
         assert!(!Arc::ptr_eq(&first, &identity.load()), "the new certificate");
     }
 
+    const TRUST_STORE: &str = "listener.name.safe.ssl.truststore.location";
+    const MUTUAL: [(&str, &str); 2] = [("ssl.client.auth", "required"), ("ssl.truststore.type", "PEM")];
+
+    /// Returns the file of a node that trusts its own key store.
+    fn trusting_itself(folder: &Path) -> Arc<BrokerConfig> {
+        let keys = folder.join("key.pem");
+        write_store(&keys, "broker");
+        let trust = ("ssl.truststore.location", keys.to_str().unwrap());
+        config(&keys, &[MUTUAL[0], MUTUAL[1], trust]).node().clone()
+    }
+
     #[test]
     fn dynamic_client_authentication_is_never_weakened() {
         let folder = tempfile::tempdir().unwrap();
-        let (keys, trusted) = (folder.path().join("key.pem"), folder.path().join("trusted.pem"));
+        let keys = folder.path().join("key.pem");
+        let trusted = folder.path().join("trusted.pem");
         write_store(&keys, "broker");
-        let (node, location) = (config(&keys).node().clone(), trusted.to_string_lossy());
-        let settings = [
-            ("listener.name.safe.ssl.client.auth", "required"),
-            ("listener.name.safe.ssl.truststore.type", "PEM"),
-            ("listener.name.safe.ssl.truststore.location", &location),
-        ];
-        let dynamic = |count| EffectiveConfig::new(node.clone(), [], settings.into_iter().take(count));
-        let open = || TlsListeners::open_or_from_file(&dynamic(3), Arc::new(SystemClock));
+        let file = config(&keys, &MUTUAL);
+        let dynamic = EffectiveConfig::new(
+            file.node().clone(),
+            [],
+            [(TRUST_STORE, trusted.to_str().unwrap())],
+        );
+        let open = || TlsListeners::open_or_from_file(&dynamic, Arc::new(SystemClock));
         assert!(open().is_err(), "the trust store is missing");
 
-        let authority = rcgen::generate_simple_self_signed(Vec::new()).unwrap();
-        fs::write(&trusted, authority.cert.pem()).unwrap();
+        write_store(&trusted, "authority");
         assert!(matches!(
-            open().unwrap().check(&dynamic(2)),
+            open().unwrap().check(&file),
             Err(ReloadError::Replacement(ReplacementError::RemovedTrustStore))
         ));
+    }
+
+    #[test]
+    fn the_trust_store_of_the_file_replaces_only_a_missing_dynamic_one() {
+        let folder = tempfile::tempdir().unwrap();
+        let trusted = folder.path().join("trusted.pem");
+        let dynamic = [(TRUST_STORE, trusted.to_str().unwrap())];
+        let dynamic = EffectiveConfig::new(trusting_itself(folder.path()), [], dynamic);
+        let open = || TlsListeners::open_or_from_file(&dynamic, Arc::new(SystemClock));
+        assert!(open().is_ok());
+
+        fs::write(&trusted, "a format that only Java reads").unwrap();
+        assert!(open().is_err());
+    }
+
+    #[test]
+    fn other_settings_than_stores_do_not_change_at_runtime() {
+        let folder = tempfile::tempdir().unwrap();
+        let node = trusting_itself(folder.path());
+        let listeners =
+            TlsListeners::open(&EffectiveConfig::of_file(node.clone()), Arc::new(SystemClock)).unwrap();
+        let identity = listeners.identity("SAFE").unwrap();
+        let first = identity.load_full();
+
+        for key in ["ssl.client.auth", "listener.name.safe.ssl.client.auth"] {
+            listeners.apply(&EffectiveConfig::new(node.clone(), [], [(key, "none")]));
+            assert!(Arc::ptr_eq(&first, &identity.load()), "{key}");
+        }
+    }
+
+    #[test]
+    fn dynamic_stores_are_regular_files_of_a_limited_size() {
+        let folder = tempfile::tempdir().unwrap();
+        let node = trusting_itself(folder.path());
+        let listeners =
+            TlsListeners::open(&EffectiveConfig::of_file(node.clone()), Arc::new(SystemClock)).unwrap();
+        let large = folder.path().join("large");
+        fs::File::create(&large).unwrap().set_len(17 << 20).unwrap();
+
+        for key in [TRUST_STORE, "listener.name.safe.ssl.keystore.location"] {
+            for (path, reason) in [
+                ("/dev/null", "not a regular file"),
+                (large.to_str().unwrap(), "larger than 16 MiB"),
+            ] {
+                let refusal = listeners.check(&EffectiveConfig::new(node.clone(), [], [(key, path)]));
+                assert!(refusal.unwrap_err().to_string().contains(reason), "{key} {path}");
+            }
+        }
     }
 }

@@ -5,13 +5,12 @@
 //! previous one remains in use. Replaced files may belong to an authority that the other nodes only trust after their restart, so
 //! the previous stores are kept as a fallback for each node until a connection has succeeded with the new ones (decision 15).
 
-use std::fs;
-use std::path::Path;
 use std::sync::Arc;
 use std::time::SystemTime;
 
 use arc_swap::ArcSwapOption;
-use ottla_config::{Address, PeerConnectionSettings, SettingError, TlsClientSettings};
+use ottla_config::tls::file_stamp;
+use ottla_config::{Address, PeerConnectionSettings, SettingError, TlsClientSettings, read_bounded};
 use ottla_security::tls::client;
 use parking_lot::Mutex;
 use rustls::ClientConfig;
@@ -80,8 +79,8 @@ struct Opened {
     config: Arc<ClientConfig>,
 }
 
-/// Modification time and size of the key store and the trust store.
-type Files = [Option<(SystemTime, u64)>; 2];
+/// Modification time and size of the key store, the trust store and the revocation lists.
+type Files = [Option<(SystemTime, u64)>; 3];
 
 impl Stores {
     pub fn open(settings: Option<TlsClientSettings>) -> Result<Self, SettingError> {
@@ -117,7 +116,9 @@ impl Stores {
                         config: opened.config.clone(),
                         confirmed: Vec::new(),
                     });
-                    *fallback = (opened.settings == settings).then_some(previous);
+                    // The previous configuration would accept a node that the new lists revoke.
+                    let has_same_lists = opened.files.last() == files.last();
+                    *fallback = (opened.settings == settings && has_same_lists).then_some(previous);
                     *opened = Opened {
                         settings,
                         files,
@@ -159,18 +160,25 @@ fn files(settings: Option<&TlsClientSettings>) -> Files {
     let Some(settings) = settings else {
         return Files::default();
     };
-    [&settings.keystore, &settings.truststore].map(|store| store.as_ref()?.stamp())
+    let [keys, trust] = [&settings.keystore, &settings.truststore].map(|store| store.as_ref()?.stamp());
+    [
+        keys,
+        trust,
+        settings.revocation_lists.as_deref().and_then(file_stamp),
+    ]
 }
 
 fn read(settings: Option<&TlsClientSettings>) -> Result<ClientConfig, SettingError> {
     match settings {
-        Some(settings) => client::load(settings, &|path: &Path| fs::read(path)),
+        Some(settings) => client::load(settings, &read_bounded),
         None => client::for_web().map_err(|error| SettingError::new("ssl.enabled.protocols", error)),
     }
 }
 
 #[cfg(test)]
 mod tests {
+    use std::fs;
+
     use ottla_config::tls::{StoreLocation, TlsVersion};
 
     use super::*;
@@ -183,6 +191,7 @@ mod tests {
         let settings = TlsClientSettings {
             keystore: None,
             key_password: None,
+            revocation_lists: None,
             truststore: Some(StoreLocation::Pem(file.path().to_owned())),
             versions: vec![TlsVersion::Tls13],
             cipher_suites: Vec::new(),

@@ -21,7 +21,8 @@ use crate::state::State;
 
 const USERNAME_BYTES_MAX: usize = 256;
 const NEEDS_TLS: &str = "A login needs TLS. Set ottla.console.tls.listener, or ottla.console.trusted.proxies for a proxy that ends TLS.";
-const NO_METHOD: &str = "No login is configured. Enable PLAIN or SCRAM on a listener, or set ottla.console.oidc.issuer.url or ottla.console.principal.";
+const NO_METHOD: &str = "No login is configured. Enable PLAIN or SCRAM on a listener that requires no client certificates, or set \
+                         ottla.console.login.listeners, ottla.console.oidc.issuer.url or ottla.console.principal.";
 
 #[derive(Clone, Serialize)]
 #[cfg_attr(test, derive(schemars::JsonSchema))]

@@ -5,6 +5,7 @@ use std::fs;
 use std::path::{Path, PathBuf};
 
 use anyhow::{Context as _, Result, ensure};
+use ottla_config::names_jaas_file;
 
 use super::{BITNAMI_PREFIX, Container};
 
@@ -52,9 +53,7 @@ impl Variables {
             }
         }
         let is_used = !values.is_empty() || variables.keys().any(|name| name.starts_with(BITNAMI_PREFIX));
-        let has_jaas_file = variables
-            .get("KAFKA_OPTS")
-            .is_some_and(|options| options.contains("java.security.auth.login.config"));
+        let has_jaas_file = names_jaas_file(&|name| variables.get(name).cloned());
         Ok(is_used.then_some(Self {
             values,
             has_jaas_file,

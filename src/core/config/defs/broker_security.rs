@@ -150,7 +150,7 @@ config_defs! { SECURITY for Broker:
     SASL_SERVER_MAX_RECEIVE_SIZE "sasl.server.max.receive.size" Int = "524288", Any, Medium ReadOnly Used,
         "Maximum size of a SASL message before the client is authenticated.";
     SECURITY_PROVIDERS "security.providers" String = null, Any, Low ReadOnly NotApplicable,
-        "Java classes of security providers; Ottla runs no Java plugins.";
+        "Java classes of security providers. If a listener uses TLS, Ottla refuses them.";
     SSL_ALLOW_DN_CHANGES "ssl.allow.dn.changes" Boolean = "false", Any, Low ReadOnly Used,
         "Allow the distinguished name to change when a key store is reloaded.";
     SSL_ALLOW_SAN_CHANGES "ssl.allow.san.changes" Boolean = "false", Any, Low ReadOnly Used,
@@ -185,11 +185,11 @@ config_defs! { SECURITY for Broker:
     SSL_PROTOCOL "ssl.protocol" String = "TLSv1.3", Any, Medium PerBroker Used,
         "Java's TLS context. `ssl.enabled.protocols` sets the enabled versions.";
     SSL_PROVIDER "ssl.provider" String = null, Any, Medium PerBroker NotApplicable,
-        "Java security provider for TLS; has no effect in Ottla.";
+        "Java security provider for TLS. If a listener uses TLS, Ottla refuses any provider except SunJSSE.";
     SSL_SECURE_RANDOM_IMPLEMENTATION "ssl.secure.random.implementation" String = null, Any, Low PerBroker NotApplicable,
         "Java random number generator for TLS; has no effect in Ottla.";
     SSL_TRUSTMANAGER_ALGORITHM "ssl.trustmanager.algorithm" String = "PKIX", Any, Medium PerBroker NotApplicable,
-        "Java trust manager algorithm; has no effect in Ottla.";
+        "Java trust manager algorithm. If a listener uses TLS, Ottla refuses any algorithm except those of Java.";
     SSL_TRUSTSTORE_CERTIFICATES "ssl.truststore.certificates" Password = null, Any, Medium PerBroker Used,
         "Trusted certificates in PEM, as text.";
     SSL_TRUSTSTORE_LOCATION "ssl.truststore.location" String = null, Any, Medium PerBroker Used,

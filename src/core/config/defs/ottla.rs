@@ -54,6 +54,9 @@ config_defs! { OTTLA for Broker:
     OTTLA_SCRUB_IO_MAX_BYTES_PER_SECOND
         "ottla.scrub.io.max.bytes.per.second" Long = "52428800", AtLeast(65536), Low ReadOnly Used,
         "Maximum rate at which the scrubber reads each log directory. `ottla scrub` reads at this rate.";
+    OTTLA_SSL_CRL_LOCATION "ottla.ssl.crl.location" String = null, NonEmpty, Medium ReadOnly Used,
+        "File with certificate revocation lists, in PEM or DER. Certificates of clients and other nodes then need a current list \
+         of their issuer that does not revoke them. The file is reloaded when it changes. The key can have a listener prefix.";
     OTTLA_TIERED_MEMORY_BYTES "ottla.tiered.memory.bytes" Long = "268435456", Between(67108864, 68719476736), Low ReadOnly Used,
         "Memory for uploads, downloaded records and indexes of remote segments. The list of remote segments is not included.";
     OTTLA_TIERED_URL "ottla.tiered.url" String = null, NonEmpty, Medium ReadOnly Used,
@@ -64,7 +67,8 @@ config_defs! { OTTLA for Broker:
          crashed and the last leader has returned. They may have records that the last leader has lost. Set it on the controllers.";
     OTTLA_CONSOLE_LOGIN_LISTENERS "ottla.console.login.listeners" List = "", Distinct, Low ReadOnly Used,
         "Names of the listeners whose PLAIN and SCRAM users can log in to the console. Empty means all listeners except those \
-         of controllers.";
+         of controllers and those that require \
+         client certificates.";
     OTTLA_CONSOLE_MEMORY_BYTES "ottla.console.memory.bytes" Long = "268435456", Between(67108864, 68719476736), Low ReadOnly Used,
         "Memory for the requests of the console, including searches, tails and exports. One principal can use at most half of it.";
     OTTLA_CONSOLE_OIDC_CLIENT_ID "ottla.console.oidc.client.id" String = null, Any, Medium ReadOnly Used,

@@ -1,32 +1,75 @@
-//! SASL mechanisms that were changed dynamically with `kafka-configs`. As in Apache Kafka, they take effect at the next
-//! restart. Other dynamic SASL settings never take effect: listener-specific values, including login modules, are
-//! stored and described, but the values from the file apply.
+//! Dynamic settings for TLS and SASL other than the stores. They follow the rules of Apache Kafka:
+//!
+//! - Values without a listener prefix take effect at the next start, and only on broker listeners.
+//! - Values with a listener prefix, including login modules, are stored and described, but never take effect.
 
 use std::sync::Arc;
 
 use super::check;
+use crate::alter::is_cluster_listener_key;
+use crate::authorizer::{ALLOW_EVERYONE, SUPER_USERS};
 use crate::broker::BrokerConfig;
 use crate::effective::EffectiveConfig;
 use crate::error::SettingError;
-use crate::peer_connections;
-
-const KEYS: [&str; 2] = ["sasl.enabled.mechanisms", "sasl.mechanism.inter.broker.protocol"];
+use crate::listeners::Listener;
+use crate::synonyms::store_key;
+use crate::{classes, keys, peer_connections, tls};
 
 impl EffectiveConfig {
-    /// Returns the startup configuration with the dynamically changed mechanisms, for use at startup. The error
-    /// explains why logins would fail.
+    /// Returns the startup configuration with the dynamic values that take effect at a start. The error names one that
+    /// Ottla cannot apply.
     pub fn of_logins(&self) -> Result<Arc<BrokerConfig>, SettingError> {
-        let set = self.broker_pairs().filter(|(key, _)| KEYS.contains(key));
-        let set: Vec<(&str, &str)> = set.collect();
-        if set.is_empty() {
-            return Ok(self.node().clone());
+        let config = self.at_start();
+        if config.without_dynamic.is_none() {
+            return Ok(config);
         }
-        let config = self.node().with(&set);
+
         let mut problems = check(&config).problems;
+        problems.extend(tls::check(&config).problems);
+        problems.extend(classes::problems(&config));
         problems.extend(peer_connections::problems(&config));
         match problems.into_iter().next() {
             Some(error) => Err(config.locate(error)),
-            None => Ok(Arc::new(config)),
+            None => Ok(config),
+        }
+    }
+
+    /// Like [`Self::of_logins`], without validation.
+    pub(crate) fn at_start(&self) -> Arc<BrokerConfig> {
+        let applies = |key: &str| {
+            key.starts_with("ssl.") || key.starts_with("sasl.") || key == keys::PRINCIPAL_BUILDER_CLASS.name()
+        };
+        let values: Vec<_> = self.broker_pairs().filter(|(key, _)| applies(key)).collect();
+        if values.is_empty() || !self.node().is_broker {
+            return self.node().clone();
+        }
+
+        let mut config = self.node().with(&values);
+        config.without_dynamic = Some(self.node().clone());
+        Arc::new(config)
+    }
+
+    /// Returns the dynamic keys for listeners and authorization that differ from the file, but never take effect.
+    pub fn keys_without_effect(&self) -> Vec<&str> {
+        let has_no_effect = |key: &&str| {
+            let Some(rest) = key.strip_prefix("listener.name.") else {
+                return [SUPER_USERS, ALLOW_EVERYONE].contains(key);
+            };
+            let mut bases = rest.match_indices('.').filter_map(|(dot, _)| rest.get(dot + 1..));
+            store_key(key).is_none() && !bases.any(is_cluster_listener_key)
+        };
+        let pairs = self.cluster_pairs().chain(self.broker_pairs());
+        let differing = pairs.filter(|(key, value)| self.node().raw_value(key) != Some(value));
+        differing.map(|(key, _)| key).filter(has_no_effect).collect()
+    }
+}
+
+impl BrokerConfig {
+    /// Returns the configuration that has the security settings of a listener.
+    pub(crate) fn for_listener(&self, listener: &Listener) -> &Self {
+        match &self.without_dynamic {
+            Some(file) if listener.is_controller => file,
+            _ => self,
         }
     }
 }

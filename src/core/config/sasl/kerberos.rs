@@ -1,5 +1,5 @@
 //! GSSAPI settings of a listener: service principal and keytab, configured as for Java's `Krb5LoginModule`, and the
-//! rules that map client principals to names. A server does not contact a KDC, so it only uses two settings of
+//! rules that map client principals to names. A server does not contact a KDC, so it only uses a few settings of
 //! `krb5.conf`, and the file is optional. The KDC addresses in it are only needed for logging in to other nodes.
 
 use std::fs;
@@ -30,6 +30,8 @@ pub struct KerberosSettings {
     pub rules: (String, Vec<String>),
     pub default_realm: String,
     pub clock_skew_ms: i64,
+    /// Numbers of the encryption types in `permitted_enctypes`. `None` if all are permitted.
+    pub permitted_ciphers: Option<Vec<i32>>,
 }
 
 /// Kerberos identity of this node as a client, and the KDCs that issue its tickets.
@@ -130,6 +132,7 @@ impl Reader<'_> {
             rules,
             default_realm,
             clock_skew_ms: file.clock_skew_s.unwrap_or(CLOCK_SKEW_S).saturating_mul(1000),
+            permitted_ciphers: file.permitted_ciphers,
         })
     }
 
@@ -156,6 +159,7 @@ impl Reader<'_> {
 struct Krb5Conf {
     default_realm: Option<String>,
     clock_skew_s: Option<i64>,
+    permitted_ciphers: Option<Vec<i32>>,
     /// Realm and address of each KDC.
     kdcs: Vec<(String, Address)>,
 }
@@ -190,6 +194,9 @@ impl Krb5Conf {
             match (section, key) {
                 ("libdefaults", "default_realm") => settings.default_realm = Some(value.to_owned()),
                 ("libdefaults", "clockskew") => settings.clock_skew_s = value.parse().ok(),
+                ("libdefaults", "permitted_enctypes") => {
+                    settings.permitted_ciphers = Some(cipher_numbers(value))
+                }
                 ("realms", _) if value.starts_with('{') => realm = key,
                 ("realms", "kdc") => settings
                     .kdcs
@@ -199,6 +206,18 @@ impl Krb5Conf {
         }
         settings
     }
+}
+
+/// Returns the numbers of the AES types in a list. Like Java, it skips other names, including families such as `aes`.
+fn cipher_numbers(list: &str) -> Vec<i32> {
+    let number = |name: &str| match name.to_lowercase().as_str() {
+        "aes128-cts" | "aes128-sha1" | "aes128-cts-hmac-sha1-96" => Some(17),
+        "aes256-cts" | "aes256-sha1" | "aes256-cts-hmac-sha1-96" => Some(18),
+        "aes128-sha2" | "aes128-cts-hmac-sha256-128" => Some(19),
+        "aes256-sha2" | "aes256-cts-hmac-sha384-192" => Some(20),
+        other => other.parse().ok(),
+    };
+    list.split([' ', '\t', ',', '"']).filter_map(number).collect()
 }
 
 /// Parses a host with an optional port. IPv6 addresses are in brackets.
@@ -262,6 +281,7 @@ mod tests {
             ),
             default_realm: "R".to_owned(),
             clock_skew_ms: 300_000,
+            permitted_ciphers: None,
         };
         assert_eq!(settings, Some(expected));
         let own = client_settings(&config, config.listeners.by_name("SAFE").unwrap());
@@ -305,7 +325,8 @@ mod tests {
 
     #[test]
     fn a_realm_has_its_kdcs() {
-        let text = "[libdefaults]\n default_realm = A\n clockskew=10\n[realms]\n A = {\n  kdc = one\n  kdc = two:750\n  admin_server = x\n }\n \
+        let text = "[libdefaults]\n default_realm = A\n clockskew=10\n \
+                    permitted_enctypes = aes256-cts, rc4-hmac aes256-sha2\n[realms]\n A = {\n  kdc = one\n  kdc = two:750\n  admin_server = x\n }\n \
                     B = {\n kdc = [::1]:88\n }\n[logging]\n kdc = FILE:/log\n";
         let kdc = |realm: &str, host: &str, port| {
             (
@@ -319,6 +340,7 @@ mod tests {
         let expected = Krb5Conf {
             default_realm: Some("A".to_owned()),
             clock_skew_s: Some(10),
+            permitted_ciphers: Some(vec![18, 20]),
             kdcs: vec![kdc("A", "one", 88), kdc("A", "two", 750), kdc("B", "::1", 88)],
         };
         assert_eq!(Krb5Conf::parse(text), expected);

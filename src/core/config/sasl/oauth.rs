@@ -18,6 +18,7 @@ use crate::jaas::Options;
 use crate::keys::{self, Key};
 use crate::settings::FromValue;
 use crate::tls::client::{self, TlsClientSettings};
+use crate::value::java_trim;
 
 const OAUTH: Option<SaslMechanism> = Some(SaslMechanism::OAuthBearer);
 const PACKAGE: &str = "org.apache.kafka.common.security.oauthbearer";
@@ -123,8 +124,7 @@ impl Reader<'_> {
     }
 
     fn handler(&self, key: Key<Option<String>>) -> Option<&str> {
-        let class = self.config.raw_value(&self.key(OAUTH, key))?.trim();
-        (!class.is_empty()).then_some(class)
+        self.config.raw_value(&self.key(OAUTH, key)).map(java_trim)
     }
 
     fn missing_handler(&self) -> SettingError {
@@ -260,7 +260,7 @@ impl Reader<'_> {
     /// Returns the effective text of a key, unless it is blank.
     fn text<T: FromValue + Into<Option<String>>>(&self, key: Key<T>) -> Option<String> {
         let text: String = self.get(OAUTH, key).into()?;
-        Some(text.trim().to_owned()).filter(|text| !text.is_empty())
+        Some(text).filter(|text| !text.is_empty())
     }
 
     fn key_location(
@@ -282,7 +282,7 @@ impl Reader<'_> {
             return Err(fail("expected a file, http or https URL"));
         }
         let allowed = self.config.java.property(ALLOWED_URLS).unwrap_or_default();
-        if !allowed.split(',').any(|allowed| allowed.trim() == url) {
+        if !allowed.split(',').any(|allowed| java_trim(allowed) == url) {
             let why = format!(
                 "this URL must be allowed in KAFKA_OPTS, as for Apache Kafka: -D{ALLOWED_URLS}={url}"
             );

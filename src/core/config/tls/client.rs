@@ -2,6 +2,8 @@
 //!
 //! The keys have the prefix of the listener that the node connects to. This node does not need to have that listener.
 
+use std::path::PathBuf;
+
 use super::{Reader, StoreLocation, TlsVersion};
 use crate::keys::{self, Key};
 use crate::{Listener, SettingError, Settings as _};
@@ -15,6 +17,8 @@ pub struct TlsClientSettings {
     pub key_password: Option<String>,
     /// If `None`, the certificate authorities of the operating system are trusted, like Java's `cacerts`.
     pub truststore: Option<StoreLocation>,
+    /// `ottla.ssl.crl.location`
+    pub revocation_lists: Option<PathBuf>,
     pub versions: Vec<TlsVersion>,
     /// Java's names of the enabled cipher suites. If empty, all of them are enabled.
     pub cipher_suites: Vec<String>,
@@ -39,6 +43,7 @@ impl Reader<'_> {
             keystore: self.keystore()?,
             key_password: self.get(keys::SSL_KEY_PASSWORD),
             truststore: self.truststore()?,
+            revocation_lists: self.revocation_lists(),
             versions: self.versions()?,
             cipher_suites: self.cipher_suites()?,
             checks_names: self.checks_names()?,
@@ -47,7 +52,7 @@ impl Reader<'_> {
 
     fn checks_names(&self) -> Result<bool, SettingError> {
         const KEY: Key<String> = keys::SSL_ENDPOINT_IDENTIFICATION_ALGORITHM;
-        match self.get(KEY).trim() {
+        match self.get(KEY).as_str() {
             "" => Ok(false),
             algorithm if algorithm.eq_ignore_ascii_case("https") => Ok(true),
             other => Err(SettingError::new(

@@ -91,6 +91,13 @@ impl Login {
         if part.addresses.is_some() {
             return Err(AcceptError::Addresses(client));
         }
+
+        let ciphers = [ticket.enc_part.cipher, part.key.kind].into_iter();
+        let mut ciphers = ciphers.chain(authenticator.subkey.as_ref().map(|subkey| subkey.kind));
+        if let Some(number) = ciphers.find(|number| !keytab.permits(*number)) {
+            return Err(AcceptError::NotPermitted(cipher::name(number)));
+        }
+
         let subkey = authenticator
             .subkey
             .as_ref()

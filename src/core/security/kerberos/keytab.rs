@@ -13,7 +13,11 @@ use super::cipher::{self, Cipher, Key};
 
 /// Keys of a service principal. The type does not implement `Debug`, so the keys cannot be logged.
 #[derive(Clone)]
-pub struct Keytab(Vec<(u32, Key)>);
+pub struct Keytab {
+    keys: Vec<(u32, Key)>,
+    /// Numbers of the encryption types that clients may use. `None` if all are permitted.
+    permitted: Option<Vec<i32>>,
+}
 
 /// Reason why a file contains no keys of a principal.
 #[derive(Clone, Debug, PartialEq, Eq, Error)]
@@ -45,7 +49,10 @@ impl Keytab {
         };
         let keys: Vec<(u32, Key)> = ours.iter().filter_map(usable).collect();
         if !keys.is_empty() {
-            return Ok(Self(keys));
+            return Ok(Self {
+                keys,
+                permitted: None,
+            });
         }
         let listed = |mut names: Vec<String>| {
             names.sort_unstable();
@@ -66,12 +73,23 @@ impl Keytab {
         })
     }
 
+    /// Limits the encryption types of tickets and sessions, as `permitted_enctypes` in `krb5.conf` does.
+    pub fn permitting(self, permitted: Option<Vec<i32>>) -> Self {
+        Self { permitted, ..self }
+    }
+
+    pub(super) fn permits(&self, cipher_number: i32) -> bool {
+        self.permitted
+            .as_ref()
+            .is_none_or(|numbers| numbers.contains(&cipher_number))
+    }
+
     /// Returns the keys of this encryption type, starting with the requested key version. Other versions follow,
     /// because some key distribution centers store only eight bits of the version.
     pub fn keys(&self, cipher: Cipher, version: Option<i64>) -> impl Iterator<Item = &Key> {
         let is_named = move |of: u32| version.is_none_or(|version| version == i64::from(of));
         let keys = move |named: bool| {
-            let keys = self.0.iter();
+            let keys = self.keys.iter();
             keys.filter(move |(of, key)| key.cipher() == cipher && is_named(*of) == named)
         };
         keys(true).chain(keys(false)).map(|(_, key)| key)
@@ -81,8 +99,8 @@ impl Keytab {
 impl Keytab {
     /// Returns the keys of the latest version in the order of the file.
     pub fn newest(&self) -> Vec<&Key> {
-        let newest = self.0.iter().map(|(version, _)| *version).max();
-        let keys = self.0.iter().filter(|(version, _)| Some(*version) == newest);
+        let newest = self.keys.iter().map(|(version, _)| *version).max();
+        let keys = self.keys.iter().filter(|(version, _)| Some(*version) == newest);
         keys.map(|(_, key)| key).collect()
     }
 }

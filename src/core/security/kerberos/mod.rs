@@ -34,6 +34,8 @@ pub enum AcceptError {
     Message(&'static str),
     #[error("{what} is encrypted with {cipher}; only AES is supported")]
     Cipher { what: &'static str, cipher: String },
+    #[error("the ticket or the session uses {0}, which is not in permitted_enctypes of krb5.conf")]
+    NotPermitted(String),
     #[error("the keytab has no key for the ticket of {service} ({cipher}, version {version})")]
     Key {
         service: Principal,

@@ -9,9 +9,11 @@ pub mod signed;
 pub mod strimzi;
 pub mod unsigned;
 
+use std::fmt;
+
 use base64::Engine as _;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD as BASE64;
-use serde::de::DeserializeOwned;
+use serde::de::{self, Deserialize, DeserializeOwned, Deserializer, MapAccess, Visitor};
 use serde_json::{Map, Value};
 use thiserror::Error;
 
@@ -61,6 +63,30 @@ fn part<T: DeserializeOwned>(text: &str) -> Result<T, BearerError> {
 
 /// Claims of a token.
 struct Claims(Map<String, Value>);
+
+/// Rejects a repeated claim, as Kafka does for signed tokens. The provider may have checked the other value.
+impl<'de> Deserialize<'de> for Claims {
+    fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
+        deserializer.deserialize_map(Self(Map::new()))
+    }
+}
+
+impl<'de> Visitor<'de> for Claims {
+    type Value = Self;
+
+    fn expecting(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str("an object")
+    }
+
+    fn visit_map<A: MapAccess<'de>>(mut self, mut entries: A) -> Result<Self, A::Error> {
+        while let Some((claim, value)) = entries.next_entry()? {
+            if self.0.insert(claim, value).is_some() {
+                return Err(de::Error::custom("repeated claim"));
+            }
+        }
+        Ok(self)
+    }
+}
 
 impl Claims {
     fn wrong(claim: &str, why: &'static str) -> BearerError {

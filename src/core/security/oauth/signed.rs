@@ -1,5 +1,6 @@
 //! Signed tokens. Claims are only read after the signature has been verified.
 
+use ottla_config::java_trim;
 use ottla_config::sasl::oauth::SignedRules;
 use serde::Deserialize;
 
@@ -37,7 +38,7 @@ pub(super) fn verified_claims(token: &str, keys: &KeySet) -> Result<Claims, Bear
         .decode(signature)
         .map_err(|_| BearerError::Malformed("signature is not base64url"))?;
     keys.verify(&alg, kid.as_deref(), signed.as_bytes(), &signature)?;
-    Ok(Claims(part(claims)?))
+    part(claims)
 }
 
 fn check_claims(claims: &Claims, rules: &SignedRules, now_s: i64) -> Result<Bearer, BearerError> {
@@ -67,7 +68,7 @@ fn check_claims(claims: &Claims, rules: &SignedRules, now_s: i64) -> Result<Bear
     let claim = &rules.subject_claim;
     let subject = claims
         .text(claim)?
-        .map(str::trim)
+        .map(java_trim)
         .filter(|subject| !subject.is_empty());
     Ok(Bearer {
         principal: subject.ok_or(Claims::wrong(claim, "it is missing"))?.to_owned(),
@@ -124,7 +125,7 @@ fn scopes(claims: &Claims, claim: &str) -> Result<(), BearerError> {
         return Ok(());
     }
     let mut scopes: Vec<&str> = claims.texts(claim)?.unwrap_or_default();
-    scopes.iter_mut().for_each(|scope| *scope = scope.trim());
+    scopes.iter_mut().for_each(|scope| *scope = java_trim(scope));
     scopes.sort_unstable();
     match scopes.first() {
         Some(&"") => Err(Claims::wrong(claim, "a scope is empty")),
@@ -132,5 +133,33 @@ fn scopes(claims: &Claims, claim: &str) -> Result<(), BearerError> {
             Err(Claims::wrong(claim, "duplicate scope"))
         }
         _ => Ok(()),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use serde_json::json;
+
+    use super::super::tests::rules;
+    use super::*;
+
+    #[test]
+    fn the_principal_is_trimmed_as_in_java() {
+        for (subject, expected) in [
+            (" admin\t", Some("admin")),
+            ("\u{1}admin", Some("admin")),
+            ("admin\u{a0}", Some("admin\u{a0}")),
+            ("\u{3000}admin", Some("\u{3000}admin")),
+            ("\u{1}", None),
+        ] {
+            let claims = json!({"sub": subject, "iss": "https://idp", "aud": "kafka", "iat": 1, "exp": 3});
+            let bearer = check_claims(&serde_json::from_value(claims).unwrap(), &rules(), 2).ok();
+            assert_eq!(bearer.map(|bearer| bearer.principal).as_deref(), expected);
+        }
+    }
+
+    #[test]
+    fn a_claim_must_not_be_repeated() {
+        assert!(part::<Claims>(&BASE64.encode(r#"{"sub":"alice","sub":"admin"}"#)).is_err());
     }
 }

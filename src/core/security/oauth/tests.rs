@@ -18,7 +18,7 @@ fn data() -> (KeySet, Value) {
     (KeySet::parse(TOKENS.as_bytes()).unwrap(), data)
 }
 
-fn rules() -> SignedRules {
+pub(super) fn rules() -> SignedRules {
     SignedRules {
         audiences: Some(vec!["kafka".to_owned()]),
         issuer: Some("https://idp".to_owned()),

@@ -1,6 +1,7 @@
 //! Unsigned tokens (`alg` is `none`) for development: validation, and creation for connections of this node.
 
 use base64::Engine as _;
+use ottla_config::java_trim;
 use ottla_config::sasl::oauth::UnsignedRules;
 use ottla_config::sasl::oauth::client_tokens::Claim;
 use serde::Deserialize;
@@ -41,14 +42,14 @@ pub fn check(token: &str, rules: &UnsignedRules, now_ms: i64) -> Result<Bearer, 
         return Err(Claims::wrong("exp", "the token expires before it was issued"));
     }
     let scopes = claims.texts(&rules.scope_claim)?.unwrap_or_default();
-    let has = |required: &String| scopes.iter().any(|scope| scope.trim() == required);
+    let has = |required: &String| scopes.iter().any(|scope| java_trim(scope) == required);
     if !rules.required_scopes.iter().all(has) {
         return Err(BearerError::Scope(rules.required_scopes.join(", ")));
     }
     let claim = &rules.principal_claim;
     let principal = claims
         .text(claim)?
-        .filter(|principal| !principal.trim().is_empty());
+        .filter(|principal| !java_trim(principal).is_empty());
     #[expect(
         clippy::cast_possible_truncation,
         reason = "what is too large becomes the largest"

@@ -188,7 +188,7 @@ fn alternative_name(name: Element<'_>) -> String {
 }
 
 /// Converts a time like Java, which also accepts times without seconds and with an offset from UTC.
-fn seconds_since_1970(time: Element<'_>) -> Option<i64> {
+pub(super) fn seconds_since_1970(time: Element<'_>) -> Option<i64> {
     let text = str::from_utf8(time.content).ok()?;
     let (digits, zone) = text.split_at(text.find(|c: char| !c.is_ascii_digit())?);
     let century = match time.tag {

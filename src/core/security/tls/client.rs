@@ -8,7 +8,7 @@ use rustls::sign::CertifiedKey;
 use rustls::{ClientConfig, SignatureScheme};
 
 use super::cryptography;
-use super::loaded_stores::{ReadFile, certified, keystore, provider, trust, versions};
+use super::loaded_stores::{ReadFile, certified, keystore, provider, revocation, trust, versions};
 use super::trust::{ServerTrust, Trust};
 
 /// Reads the stores. The error names the invalid setting.
@@ -20,6 +20,7 @@ pub fn load(settings: &TlsClientSettings, read: ReadFile<'_>) -> Result<ClientCo
         None => Vec::new(),
     };
     let trust = trust(settings.truststore.as_ref(), read, false)?;
+    let trust = trust.with_revocation(revocation(settings.revocation_lists.as_deref(), read)?);
     let servers = ServerTrust {
         trust,
         checks_names: settings.checks_names,

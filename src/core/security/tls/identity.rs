@@ -15,7 +15,7 @@ use rustls::sign::CertifiedKey;
 use thiserror::Error;
 
 use super::certificate::{Certificate, subject};
-use super::loaded_stores::{ReadFile, certified, keystore, provider, trust, versions};
+use super::loaded_stores::{ReadFile, certified, keystore, provider, revocation, trust, versions};
 use super::principals::Rules;
 use super::profile::Side;
 use super::trust::{Trust, check_name};
@@ -91,7 +91,10 @@ impl Identity {
         let needs_certificate = settings.client_auth == ClientAuth::Required;
         let has_trust = settings.truststore.is_some() || settings.client_auth != ClientAuth::None;
         let trust = has_trust.then(|| trust(settings.truststore.as_ref(), read, needs_certificate));
-        let trust = trust.transpose()?.map(Arc::new);
+        let lists = revocation(settings.revocation_lists.as_deref(), read)?;
+        let trust = trust
+            .transpose()?
+            .map(|trust| Arc::new(trust.with_revocation(lists)));
         let certificates = keystore
             .certificates()
             .filter_map(|(alias, der)| Some((alias.to_owned(), Certificate::read(der)?)))
@@ -164,6 +167,15 @@ impl Identity {
             }
         }
         Ok(())
+    }
+
+    /// Checks that the revocation lists accept the certificate of this listener, which [`Self::check_mutual_trust`] skips.
+    pub fn check_revocation(&self, now: UnixTime) -> Result<(), TrustError> {
+        let check = |trust: &Arc<Trust>| trust.check_handshake(&self.chain, Side::Server, now);
+        self.trust
+            .as_ref()
+            .map_or(Ok(()), check)
+            .map_err(TrustError::Server)
     }
 
     /// Checks that a node without a trust store accepts this certificate, which [`Self::check_mutual_trust`] skips. Blocks on

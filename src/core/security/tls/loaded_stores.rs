@@ -4,9 +4,9 @@ use std::io;
 use std::path::Path;
 use std::sync::Arc;
 
-use ottla_config::SettingError;
 use ottla_config::tls::PEM_DIRECTORY_FILES;
 use ottla_config::tls::{StoreLocation, TlsVersion};
+use ottla_config::{SettingError, keys};
 use rustls::crypto::CryptoProvider;
 use rustls::crypto::ring::sign::any_supported_type;
 use rustls::sign::CertifiedKey;
@@ -15,6 +15,7 @@ use rustls::{SupportedCipherSuite, SupportedProtocolVersion};
 use super::certificate::EncodedCertificate;
 use super::legacy_rsa::ShortKey;
 use super::profile::{self, UnusableCertificate};
+use super::revocation::RevocationLists;
 use super::store::{KeyEntry, Store, StoreError};
 use super::trust::Trust;
 use super::{cryptography, ec};
@@ -141,6 +142,18 @@ pub(super) fn trust(
     let store = store.map_err(|error| SettingError::new(key, error))?;
     Trust::new(&store, needs_certificate)
         .ok_or_else(|| SettingError::new(key, "the store holds no valid certificate"))
+}
+
+pub(super) fn revocation(
+    path: Option<&Path>,
+    read: ReadFile<'_>,
+) -> Result<Option<RevocationLists>, SettingError> {
+    let key = keys::OTTLA_SSL_CRL_LOCATION.name();
+    let parse = |path: &Path| {
+        let lists = RevocationLists::parse(&file(key, path, read)?);
+        lists.map_err(|error| SettingError::new(key, FileError::new(path, io::Error::other(error))))
+    };
+    path.map(parse).transpose()
 }
 
 fn file(key: &'static str, path: &Path, read: ReadFile<'_>) -> Result<Vec<u8>, SettingError> {

@@ -19,6 +19,7 @@ mod pem;
 mod pkcs12;
 pub mod principals;
 mod profile;
+mod revocation;
 pub mod store;
 mod trust;
 

@@ -6,6 +6,7 @@
 //!
 //! The first rule whose pattern matches the complete name applies; `DEFAULT` is the unchanged name.
 
+use ottla_config::java_trim;
 use ottla_pattern::{JavaPattern, MatchError};
 
 use crate::mapping_rules::{Case, MissingGroup, Replacement, RuleError, RuleProblem, compile_full_match};
@@ -33,7 +34,7 @@ struct Mapping {
 impl Rules {
     pub fn parse(text: &str) -> Result<Self, RuleError> {
         let mut rules = Vec::new();
-        let mut rest = text.trim();
+        let mut rest = java_trim(text);
         while !rest.is_empty() {
             let end = match rest.strip_prefix("RULE:") {
                 Some(body) => {
@@ -43,7 +44,7 @@ impl Rules {
                 }
                 None => {
                     let (word, _) = rest.split_once(',').unwrap_or((rest, ""));
-                    match word.trim_end() {
+                    match java_trim(word) {
                         "DEFAULT" => rules.push(Rule::Default),
                         "" => {}
                         other => {
@@ -54,12 +55,12 @@ impl Rules {
                     rest.get(word.len()..).unwrap_or_default()
                 }
             };
-            rest = match end.trim_start() {
+            rest = match java_trim(end) {
                 "" => "",
                 more => more
                     .strip_prefix(',')
                     .ok_or_else(|| RuleProblem::Syntax("a comma before this rule").in_rule(more))?
-                    .trim_start(),
+                    .trim_ascii_start(),
             };
         }
         Ok(Self(rules))
@@ -195,6 +196,7 @@ mod tests {
         for rules in [
             "DEFAULTS",
             "default",
+            "DEFAULT\u{a0}",
             "RULE:^CN=(.*)$",
             "RULE:^CN=(.*)$/$1",
             "RULE:^CN=(.*)$/$1/X",

@@ -279,6 +279,7 @@ fn settings(keystore: StoreLocation) -> TlsSettings {
     TlsSettings {
         keystore,
         key_password: None,
+        revocation_lists: None,
         truststore: Some(StoreLocation::Pem(path("ca.pem"))),
         client_auth: ClientAuth::Required,
         versions: vec![TlsVersion::Tls13],

@@ -10,11 +10,13 @@ use rustls::server::danger::{ClientCertVerified, ClientCertVerifier};
 use rustls::{
     CertificateError, DigitallySignedStruct, DistinguishedName, Error, RootCertStore, SignatureScheme,
 };
+use webpki::{EndEntityCert, KeyUsage, VerifiedPath};
 
 use super::asn1::{Element, InvalidDer, SEQUENCE};
 use super::certificate::{EncodedCertificate, common_name_matches};
 use super::normalize::{self, Algorithm, canonical_name};
 use super::profile::{self, Reason, Side, UnusableCertificate};
+use super::revocation::RevocationLists;
 use super::store::Store;
 use super::{cryptography, legacy_rsa};
 
@@ -44,6 +46,7 @@ pub struct Trust {
     path_algorithms: Vec<Algorithm>,
     handshake_algorithms: WebPkiSupportedAlgorithms,
     needs_certificate: bool,
+    revocation: Option<RevocationLists>,
 }
 
 impl Trust {
@@ -89,7 +92,13 @@ impl Trust {
             path_algorithms,
             handshake_algorithms: cryptography().signature_verification_algorithms,
             needs_certificate,
+            revocation: None,
         }
+    }
+
+    /// Makes handshakes refuse the certificates that these lists revoke or do not cover.
+    pub fn with_revocation(self, revocation: Option<RevocationLists>) -> Self {
+        Self { revocation, ..self }
     }
 
     /// Returns whether clients must present a certificate.
@@ -106,10 +115,22 @@ impl Trust {
         refusals.filter(is_key).filter(|_| !self.own.is_empty())
     }
 
-    /// Checks a certificate chain that starts with the certificate of a client or server.
+    /// Checks a certificate chain that starts with the certificate of a client or server. Revocation lists do not apply,
+    /// so that an expired one cannot prevent its own replacement.
     pub fn check_chain(&self, chain: &[CertificateDer<'_>], side: Side, now: UnixTime) -> Result<(), Error> {
         let (end_entity, others) = chain.split_first().ok_or(Error::NoCertificatesPresented)?;
-        self.verify(end_entity, others, side, now)
+        self.verify(end_entity, others, side, None, now)
+    }
+
+    /// Like [`Self::check_chain`], with the revocation lists.
+    pub fn check_handshake(
+        &self,
+        chain: &[CertificateDer<'_>],
+        side: Side,
+        now: UnixTime,
+    ) -> Result<(), Error> {
+        let (end_entity, others) = chain.split_first().ok_or(Error::NoCertificatesPresented)?;
+        self.verify(end_entity, others, side, self.revocation.as_ref(), now)
     }
 
     fn verify(
@@ -117,6 +138,7 @@ impl Trust {
         end_entity: &CertificateDer<'_>,
         others: &[CertificateDer<'_>],
         side: Side,
+        revocation: Option<&RevocationLists>,
         now: UnixTime,
     ) -> Result<(), Error> {
         if others.len() >= CHAIN_LENGTH_MAX {
@@ -141,6 +163,18 @@ impl Trust {
         let parsed = ParsedCertificate::try_from(&copy)?;
         let verified =
             verify_server_cert_signed_by_trust_anchor(&parsed, &self.roots, &intermediates, now, &algorithms);
+        if let (Ok(()), Some(lists)) = (&verified, revocation) {
+            // rustls does not return the path, so webpki builds it again. It tries other paths if the lists refuse one.
+            let check = |path: &VerifiedPath<'_>| lists.check(path, &self.path_algorithms, now);
+            let roots = &self.roots.roots;
+            let usage = KeyUsage::client_auth();
+            let checked = EndEntityCert::try_from(&copy).and_then(|copy| {
+                let path =
+                    copy.verify_for_usage(&algorithms, roots, &intermediates, now, usage, None, Some(&check));
+                path.map(drop)
+            });
+            return checked.map_err(revocation_error);
+        }
         if verified != Err(CertificateError::UnknownIssuer.into()) {
             return verified;
         }
@@ -215,6 +249,16 @@ fn with_canonical_name(root: &TrustAnchor<'static>) -> Option<TrustAnchor<'stati
     })
 }
 
+fn revocation_error(error: webpki::Error) -> Error {
+    Error::from(match error {
+        webpki::Error::CertRevoked => CertificateError::Revoked,
+        webpki::Error::CrlExpired { time, next_update } => {
+            CertificateError::ExpiredRevocationListContext { time, next_update }
+        }
+        _ => CertificateError::UnknownRevocationStatus,
+    })
+}
+
 fn bad_encoding(_: InvalidDer) -> Error {
     CertificateError::BadEncoding.into()
 }
@@ -246,7 +290,13 @@ impl ClientCertVerifier for Trust {
         intermediates: &[CertificateDer<'_>],
         now: UnixTime,
     ) -> Result<ClientCertVerified, Error> {
-        self.verify(end_entity, intermediates, Side::Client, now)?;
+        self.verify(
+            end_entity,
+            intermediates,
+            Side::Client,
+            self.revocation.as_ref(),
+            now,
+        )?;
         Ok(ClientCertVerified::assertion())
     }
 
@@ -290,7 +340,9 @@ impl ServerCertVerifier for ServerTrust {
         _ocsp_response: &[u8],
         now: UnixTime,
     ) -> Result<ServerCertVerified, Error> {
-        self.trust.verify(end_entity, intermediates, Side::Server, now)?;
+        let revocation = self.trust.revocation.as_ref();
+        self.trust
+            .verify(end_entity, intermediates, Side::Server, revocation, now)?;
         if self.checks_names {
             check_name(end_entity, server_name)?;
         }

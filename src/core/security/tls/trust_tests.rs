@@ -50,6 +50,7 @@ fn identity(keystore: StoreLocation, version: TlsVersion) -> Result<Identity, Se
     let settings = TlsSettings {
         keystore,
         key_password: None,
+        revocation_lists: None,
         truststore: Some(StoreLocation::Pem(path("roots.pem"))),
         client_auth: ClientAuth::Required,
         versions: vec![version],
@@ -66,6 +67,7 @@ fn handshake(client: &str, server: &str, host: &'static str, version: TlsVersion
     let settings = TlsClientSettings {
         keystore: Some(keystore(client)),
         key_password: None,
+        revocation_lists: None,
         truststore: Some(StoreLocation::Pem(path("roots.pem"))),
         versions: vec![version],
         cipher_suites: Vec::new(),

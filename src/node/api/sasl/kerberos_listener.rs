@@ -28,8 +28,15 @@ pub type Accepted = (Context, Option<Vec<u8>>);
 impl KerberosListener {
     /// Loads the credentials. Blocks on file I/O.
     pub fn open(settings: KerberosSettings, replays: Arc<ReplayCache>) -> Result<Self, SettingError> {
-        let KerberosSettings { key, principal, .. } = settings;
-        let parse = move |file: &[u8]| Keytab::parse(file, &principal);
+        let KerberosSettings {
+            key,
+            principal,
+            permitted_ciphers,
+            ..
+        } = settings;
+        let parse = move |file: &[u8]| {
+            Keytab::parse(file, &principal).map(|keytab| keytab.permitting(permitted_ciphers.clone()))
+        };
         let keytab = WatchedFile::open(settings.keytab, "GSSAPI keytab", parse);
         let (rules_key, rules) = settings.rules;
         Ok(Self {

@@ -64,6 +64,7 @@ impl Node {
                 key: certified.signing_key.serialize_pem(),
             },
             key_password: None,
+            revocation_lists: None,
             truststore: None,
             client_auth: ClientAuth::None,
             versions: vec![TlsVersion::Tls12, TlsVersion::Tls13],

@@ -7,6 +7,7 @@ use crate::error::SettingError;
 use crate::jaas::Options;
 use crate::keys;
 use crate::sasl::Reader;
+use crate::value::java_trim;
 
 pub(super) const HANDLER: &str = "io.strimzi.kafka.oauth.server.JaasServerOauthValidatorCallbackHandler";
 
@@ -169,7 +170,7 @@ impl OptionReader<'_> {
             format!("oauth.{stem}.claim"),
             self.get(&format!("oauth.{stem}.prefix")),
         );
-        match self.get(&name).map(str::trim).filter(|claim| !claim.is_empty()) {
+        match self.get(&name).map(java_trim).filter(|claim| !claim.is_empty()) {
             None if prefix.is_some() => Err(self.error(&name, "is required for its prefix")),
             None => Ok(None),
             Some(claim) if claim.starts_with('[') => {

@@ -160,6 +160,16 @@ impl Forged {
 }
 
 #[test]
+fn only_permitted_encryption_types_are_accepted() {
+    let read = |permitted: &[i32]| {
+        let keytab = keytab().permitting(Some(permitted.to_vec()));
+        Login::read(&Forged::default().message(), &keytab, NOW_MS, SKEW_MS).err()
+    };
+    assert_eq!(read(&[18]), None);
+    assert!(matches!(read(&[20]), Some(AcceptError::NotPermitted(_))));
+}
+
+#[test]
 fn valid_tickets_identify_the_client() {
     let login = Forged::default().read().unwrap_or_else(|why| panic!("{why}"));
     assert_eq!(login.client.to_string(), "alice@REALM");

@@ -1,0 +1,266 @@
+//! Certificate revocation lists (RFC 5280, section 5), with the rule of Java: each certificate below the trusted one needs
+//! a current list of its issuer that does not contain it.
+//!
+//! webpki parses the lists and builds the path. It cannot match lists and certificates itself, because it receives copies
+//! of the certificates with canonical names ([`super::normalize`]).
+
+use std::sync::OnceLock;
+use std::time::Duration;
+
+use rustls::pki_types::{SignatureVerificationAlgorithm as _, UnixTime};
+use thiserror::Error;
+use webpki::{Cert, CertRevocationList, OwnedCertRevocationList, VerifiedPath};
+
+use super::asn1::{InvalidDer, bits, fields};
+use super::certificate::seconds_since_1970;
+use super::normalize::{Algorithm, canonical_name};
+use super::pem;
+
+/// Reason why a file of revocation lists cannot be used.
+#[derive(Debug, Error)]
+pub enum ListError {
+    #[error("the file holds no revocation list in PEM or DER")]
+    Missing,
+    #[error("a revocation list is damaged")]
+    Damaged(#[from] InvalidDer),
+    #[error(
+        "a revocation list is invalid ({0}); supported are complete lists of version 2, with extensions such as a CRL number"
+    )]
+    Invalid(webpki::Error),
+}
+
+#[derive(Debug)]
+pub struct RevocationLists(Vec<List>);
+
+#[derive(Debug)]
+struct List {
+    der: Vec<u8>,
+    entries: CertRevocationList<'static>,
+    /// Canonical name of the issuer.
+    issuer: Vec<u8>,
+    next_update: UnixTime,
+    /// The key that has verified the signature. Without it, each handshake would hash the whole list.
+    signer: OnceLock<Vec<u8>>,
+}
+
+impl RevocationLists {
+    /// Reads one list in DER, or any number in PEM.
+    pub fn parse(file: &[u8]) -> Result<Self, ListError> {
+        let text = String::from_utf8_lossy(file);
+        let lists: Vec<_> = if text.contains("-----BEGIN ") {
+            let sections = pem::sections(&text, "X509 CRL").ok_or(InvalidDer)?;
+            sections.into_iter().map(|section| section.bytes).collect()
+        } else {
+            vec![file.to_vec()]
+        };
+
+        if lists.iter().all(Vec::is_empty) {
+            return Err(ListError::Missing);
+        }
+        lists
+            .into_iter()
+            .map(List::parse)
+            .collect::<Result<_, _>>()
+            .map(Self)
+    }
+
+    /// Checks all certificates of a path, except the trusted one.
+    pub fn check(
+        &self,
+        path: &VerifiedPath<'_>,
+        algorithms: &[Algorithm],
+        now: UnixTime,
+    ) -> Result<(), webpki::Error> {
+        let mut certificate: &Cert<'_> = path.end_entity();
+        for issuer in path.intermediate_certificates() {
+            let encoded = issuer.subject_public_key_info();
+            let [key] = fields(&encoded).map_err(|_| webpki::Error::BadDer)?;
+            self.check_one(certificate, key.content, algorithms, now)?;
+            certificate = issuer;
+        }
+        self.check_one(
+            certificate,
+            &path.anchor().subject_public_key_info,
+            algorithms,
+            now,
+        )
+    }
+
+    fn check_one(
+        &self,
+        certificate: &Cert<'_>,
+        issuer_key: &[u8],
+        algorithms: &[Algorithm],
+        now: UnixTime,
+    ) -> Result<(), webpki::Error> {
+        let is_of_issuer =
+            |list: &&List| list.issuer == certificate.issuer() && list.is_signed_by(issuer_key, algorithms);
+
+        // An issuer can divide its certificates among several lists.
+        let mut latest = None;
+        for list in self.0.iter().filter(is_of_issuer) {
+            if list.entries.find_serial(certificate.serial())?.is_some() {
+                return Err(webpki::Error::CertRevoked);
+            }
+            latest = latest.max(Some(list.next_update));
+        }
+
+        match latest {
+            Some(next_update) if now < next_update => Ok(()),
+            Some(next_update) => Err(webpki::Error::CrlExpired {
+                time: now,
+                next_update,
+            }),
+            None => Err(webpki::Error::UnknownRevocationStatus),
+        }
+    }
+}
+
+impl List {
+    fn parse(der: Vec<u8>) -> Result<Self, ListError> {
+        let entries = OwnedCertRevocationList::from_der(&der).map_err(ListError::Invalid)?;
+
+        let [list] = fields(&der)?;
+        let [signed] = fields(list.content)?;
+        let [_version, _algorithm, issuer, _this_update, next_update] = fields(signed.content)?;
+        let next_update_s = seconds_since_1970(next_update).and_then(|seconds| u64::try_from(seconds).ok());
+
+        Ok(Self {
+            entries: entries.into(),
+            issuer: canonical_name(issuer)?,
+            next_update: UnixTime::since_unix_epoch(Duration::from_secs(next_update_s.ok_or(InvalidDer)?)),
+            signer: OnceLock::new(),
+            der,
+        })
+    }
+
+    /// `key` consists of an algorithm and a bit string.
+    fn is_signed_by(&self, key: &[u8], algorithms: &[Algorithm]) -> bool {
+        if let Some(signer) = self.signer.get() {
+            return signer == key;
+        }
+        let Ok((kind, Ok(bytes))) = fields(key).map(|[kind, value]| (kind, bits(value))) else {
+            return false;
+        };
+
+        // A list has the same outer structure as a certificate.
+        let is_signed = algorithms.iter().any(|algorithm| {
+            *algorithm.public_key_alg_id() == *kind.content
+                && algorithm.verify_signature(bytes, &[], &self.der).is_ok()
+        });
+        if is_signed {
+            self.signer.get_or_init(|| key.to_vec());
+        }
+        is_signed
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use rcgen::{
+        BasicConstraints, CertificateParams, CertificateRevocationListParams, CertifiedIssuer, DnType, IsCa,
+        KeyIdMethod, KeyPair, RevokedCertParams, date_time_ymd,
+    };
+    use rustls::CertificateError;
+
+    use super::super::profile::Side;
+    use super::super::store::Store;
+    use super::super::trust::Trust;
+    use super::*;
+
+    type Holder = CertifiedIssuer<'static, KeyPair>;
+
+    /// In the year 2033.
+    const NOW: UnixTime = UnixTime::since_unix_epoch(Duration::from_secs(2_000_000_000));
+
+    fn issue(name: &str, serial: u64, issuer: Option<&Holder>) -> Holder {
+        let mut parameters = CertificateParams::default();
+        parameters.is_ca = IsCa::Ca(BasicConstraints::Unconstrained);
+        parameters.serial_number = Some(serial.into());
+        parameters.distinguished_name.push(DnType::CommonName, name);
+
+        let key = KeyPair::generate().unwrap();
+        match issuer {
+            Some(issuer) => CertifiedIssuer::signed_by(parameters, key, issuer).unwrap(),
+            None => CertifiedIssuer::self_signed(parameters, key).unwrap(),
+        }
+    }
+
+    fn list(issuer: &Holder, serial: u64, last_year: i32) -> rcgen::CertificateRevocationList {
+        let parameters = CertificateRevocationListParams {
+            this_update: date_time_ymd(2020, 1, 1),
+            next_update: date_time_ymd(last_year, 1, 1),
+            crl_number: 1.into(),
+            issuing_distribution_point: None,
+            revoked_certs: vec![RevokedCertParams {
+                serial_number: serial.into(),
+                revocation_time: date_time_ymd(2020, 1, 1),
+                reason_code: None,
+                invalidity_date: None,
+            }],
+            key_identifier_method: KeyIdMethod::Sha256,
+        };
+        parameters.signed_by(issuer).unwrap()
+    }
+
+    #[test]
+    fn each_certificate_of_a_chain_needs_a_current_list_without_it() {
+        let root = issue("Root", 1, None);
+        let upper = issue("Upper", 2, Some(&root));
+        let lower = issue("Lower", 3, Some(&upper));
+        let client = issue("Client", 200, Some(&lower));
+        let forger = issue("Lower", 3, None);
+
+        let check = |lists: &[(&Holder, u64, i32)]| {
+            let file = lists
+                .iter()
+                .map(|&(issuer, serial, year)| list(issuer, serial, year).pem().unwrap());
+            let lists = RevocationLists::parse(String::from_iter(file).as_bytes()).unwrap();
+            let trust = Trust::new(&Store::trusted_from_pem(&root.pem()).unwrap(), true).unwrap();
+            let chain = [&client, &lower, &upper].map(|holder| holder.der().clone());
+            match trust
+                .with_revocation(Some(lists))
+                .check_handshake(&chain, Side::Client, NOW)
+            {
+                Ok(()) => "accepted",
+                Err(rustls::Error::InvalidCertificate(CertificateError::Revoked)) => "revoked",
+                Err(rustls::Error::InvalidCertificate(CertificateError::UnknownRevocationStatus)) => {
+                    "unknown"
+                }
+                Err(rustls::Error::InvalidCertificate(CertificateError::ExpiredRevocationListContext {
+                    ..
+                })) => "expired",
+                Err(other) => panic!("{other}"),
+            }
+        };
+
+        // Each list has a serial number that another issuer has given to a certificate of the chain.
+        let [of_root, of_upper, of_lower] = [(&root, 200, 2040), (&upper, 2, 2040), (&lower, 3, 2040)];
+        assert_eq!(check(&[of_root, of_upper, of_lower]), "accepted");
+        assert_eq!(
+            check(&[of_root, of_upper, of_lower, (&lower, 200, 2040)]),
+            "revoked"
+        );
+        assert_eq!(check(&[of_root, (&upper, 3, 2040), of_lower]), "revoked");
+        assert_eq!(check(&[(&root, 2, 2040), of_upper, of_lower]), "revoked");
+        assert_eq!(check(&[of_upper, of_lower]), "unknown");
+        assert_eq!(check(&[of_root, of_upper, (&forger, 3, 2040)]), "unknown");
+        assert_eq!(check(&[of_root, of_upper, (&lower, 3, 2030)]), "expired");
+    }
+
+    #[test]
+    fn a_file_must_hold_a_list() {
+        let root = issue("Root", 1, None);
+        let list = list(&root, 2, 2040);
+        RevocationLists::parse(list.der()).unwrap();
+
+        for file in [
+            b"",
+            root.pem().as_bytes(),
+            &list.der()[..50],
+            &list.pem().unwrap().as_bytes()[..50],
+        ] {
+            assert!(RevocationLists::parse(file).is_err());
+        }
+    }
+}
