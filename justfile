@@ -117,6 +117,12 @@ differential *arguments:
     [ -n "${OTTLA_BIN:-}" ] || cargo build
     OTTLA_BIN="$(realpath "${OTTLA_BIN:-target/debug/ottla}")" PYTHONPATH=compat/lib python3 -B compat/differential/campaign.py "$@"
 
+# Compare the clients that $OTTLA_BIN and Apache Kafka admit, with generated security settings. The arguments are those of admission.py.
+admission *arguments:
+    compat/lib/kafka-home.sh >/dev/null
+    [ -n "${OTTLA_BIN:-}" ] || cargo build
+    OTTLA_BIN="$(realpath "${OTTLA_BIN:-target/debug/ottla}")" PYTHONPATH=compat/lib python3 -B compat/differential/admission.py "$@"
+
 # Build and test the container images and the packages.
 containers:
     compat/run -m "containers and not outside"
