@@ -1,6 +1,6 @@
 //! Suppresses repeated log lines, so that a client that repeats an invalid request cannot fill the disk. The first few
 //! identical lines of each minute are written, and the next one after that minute contains the number of suppressed
-//! lines.
+//! lines. The lines of the authorizer are an audit trail, so all of them are written, as in Kafka.
 
 use std::collections::HashMap;
 use std::fmt::{self, Write as _};
@@ -19,6 +19,7 @@ const WINDOW: Duration = Duration::from_secs(60);
 const EQUAL_LINES_MAX: u32 = 3;
 /// Maximum number of different lines to track. Further ones are always written.
 const REMEMBERED_MAX: usize = 1024;
+const AUTHORIZER: &str = "ottla_api::authorizer";
 
 /// Formats events with `F` and suppresses repeated ones.
 pub(super) struct RateLimited<F> {
@@ -49,7 +50,7 @@ where
     ) -> fmt::Result {
         // DEBUG and TRACE lines are never suppressed.
         let is_detail = *event.metadata().level() > Level::INFO;
-        let held_back = if is_detail {
+        let held_back = if is_detail || event.metadata().target() == AUTHORIZER {
             Some(0)
         } else {
             self.recent.lock().admit(text_of(event), Instant::now())
@@ -165,12 +166,14 @@ mod tests {
             for round in 0..10 {
                 tracing::warn!(topic = "a", "it cannot be created");
                 tracing::warn!(topic = "b", round, "it cannot be created");
+                tracing::info!(target: AUTHORIZER, "authorization");
             }
         });
         let text = String::from_utf8(lines.0.lock().clone()).expect("text");
         let count = |word: &str| text.lines().filter(|line| line.contains(word)).count();
         assert_eq!((count("topic=\"a\""), count("topic=\"b\"")), (3, 10), "{text}");
-        assert_eq!(text.lines().count(), 13, "no empty lines");
+        assert_eq!(count("authorization"), 10, "{text}");
+        assert_eq!(text.lines().count(), 23, "no empty lines");
     }
 
     #[test]
