@@ -129,7 +129,7 @@ class Generator:
         self.settings.token_listeners.append(name)
         prefix = self._prefix(name, "OAUTHBEARER")
         if self.random.random() < 0.3:
-            scope = self.random.choice(["", "all", " all ", "all\u00a0"])
+            scope = self.random.choice(["", "all", " all ", "other"])
             self._set(prefix + "sasl.jaas.config", f'{MODULE} required unsecuredLoginStringClaim_sub="node" unsecuredValidatorRequiredScope="{scope}";')
             return
 

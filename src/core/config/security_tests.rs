@@ -214,11 +214,15 @@ fn unusable_values_do_not_fall_back_to_a_weaker_one() {
         ),
     ];
     let handler = "listener.name.safe.oauthbearer.sasl.server.callback.handler.class";
+    let scope = oauth[1]
+        .1
+        .replace(';', " unsecuredValidatorRequiredScope=\"a\u{a0}\";");
     let map = format!("{},mutual:PLAINTEXT", NODE[1].1);
-    let cases: [(Pairs<'_>, _); 9] = [
+    let cases: [(Pairs<'_>, _); 10] = [
         (&dotted, ("listener.name.a.b.ssl.client.auth", "Required")),
         (&dotted, ("listener.name.a.b.principal.builder.class", "my.Class")),
         (&oauth, (handler, "")),
+        (&oauth, (oauth[1].0, &*scope)),
         (&[], ("principal.builder.class", "")),
         (&[], (NODE[1].0, &*map)),
         (

@@ -191,11 +191,19 @@ impl Reader<'_> {
             let why = "unsecuredValidatorAllowableClockSkewMs must be a number of milliseconds";
             SettingError::new(key(), why)
         })?;
-        let required = option("RequiredScope").unwrap_or_default().split(' ');
+
+        // With characters that RFC 6749 does not allow in a scope, Apache Kafka refuses all tokens.
+        let required = option("RequiredScope").unwrap_or_default();
+        if required.contains(|c| !matches!(c, ' '..='~') || matches!(c, '"' | '\\')) {
+            let why = "unsecuredValidatorRequiredScope must consist of printable ASCII characters, without quotes and backslashes";
+            return Err(SettingError::new(key(), why));
+        }
+
         Ok(TokenRules::Unsigned(UnsignedRules {
             principal_claim: option("PrincipalClaimName").unwrap_or("sub").to_owned(),
             scope_claim: option("ScopeClaimName").unwrap_or("scope").to_owned(),
             required_scopes: required
+                .split(' ')
                 .filter(|scope| !scope.is_empty())
                 .map(str::to_owned)
                 .collect(),
