@@ -354,6 +354,28 @@ fn dynamic_values_without_a_prefix_apply_to_broker_listeners_at_the_start() {
 }
 
 #[test]
+fn options_of_the_jvm_also_restrict_dynamic_values() {
+    let users = format!("{PLAIN} required user_a=b;");
+    let file = [
+        ("listener.name.controller.ottla.ssl.crl.location", "/crl"),
+        (USERS, &*users),
+    ];
+    let disallowed = format!("-Dorg.apache.kafka.disallowed.login.modules={PLAIN}");
+
+    for (option, dynamic) in [
+        (
+            "-Dcom.sun.net.ssl.checkRevocation=true",
+            ("ssl.client.auth", "required"),
+        ),
+        (&*disallowed, ("sasl.enabled.mechanisms", "PLAIN")),
+    ] {
+        let node = load(&file, &[("KAFKA_OPTS", option)]).unwrap();
+        let refusal = EffectiveConfig::new(node, [], [dynamic]).of_logins().unwrap_err();
+        assert!(refusal.key.starts_with("KAFKA_OPTS: -D"), "{refusal}");
+    }
+}
+
+#[test]
 fn a_dynamic_secret_is_read_only_from_a_regular_file() {
     const KEY: &str = "listener.name.safe.ssl.keystore.password";
     let provider = [

@@ -148,11 +148,12 @@ pub(super) fn check(config: &BrokerConfig) -> Findings {
 
 /// Returns the name of a listener that verifies certificates without revocation lists.
 pub(super) fn listener_without_revocation(config: &BrokerConfig) -> Option<String> {
-    let lookup = &|key: &str| config.raw_value(key);
     let to_controllers = config.controller_link().ok().map(|link| link.listener);
 
     let mut listeners = config.listeners.all.iter().chain(&to_controllers);
     let found = listeners.find(|&listener| {
+        let config = config.for_listener(listener);
+        let lookup = &|key: &str| config.raw_value(key);
         let reader = Reader { lookup, listener };
         let is_between_nodes = listener.is_controller || listener.name == config.listeners.inter_broker;
         let verifies = is_between_nodes || reader.client_auth() != ClientAuth::None;

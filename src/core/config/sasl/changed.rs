@@ -13,7 +13,7 @@ use crate::effective::EffectiveConfig;
 use crate::error::SettingError;
 use crate::listeners::Listener;
 use crate::synonyms::store_key;
-use crate::{classes, keys, peer_connections, tls};
+use crate::{classes, java_restrictions, keys, peer_connections, tls};
 
 impl EffectiveConfig {
     /// Returns the startup configuration with the dynamic values that take effect at a start. The error names one that
@@ -27,6 +27,7 @@ impl EffectiveConfig {
         let mut problems = check(&config).problems;
         problems.extend(tls::check(&config).problems);
         problems.extend(classes::problems(&config));
+        problems.extend(java_restrictions::problems(&config));
         problems.extend(peer_connections::problems(&config));
         match problems.into_iter().next() {
             Some(error) => Err(config.locate(error)),
