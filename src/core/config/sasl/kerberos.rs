@@ -2,12 +2,14 @@
 //! rules that map client principals to names. A server does not contact a KDC, so it only uses a few settings of
 //! `krb5.conf`, and the file is optional. The KDC addresses in it are only needed for logging in to other nodes.
 
+use std::collections::{BTreeMap, BTreeSet};
 use std::fs;
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 
 use super::{Findings, Reader, SaslMechanism};
 use crate::broker::BrokerConfig;
 use crate::error::SettingError;
+use crate::files::read_bounded;
 use crate::jaas::Options;
 use crate::keys::{self, Key};
 use crate::listeners::{Address, Listener};
@@ -154,7 +156,7 @@ impl Reader<'_> {
     }
 }
 
-/// The relevant settings of `krb5.conf`. Included files are not read.
+/// The relevant settings of `krb5.conf` and the files that it includes.
 #[derive(Debug, Default, PartialEq)]
 struct Krb5Conf {
     default_realm: Option<String>,
@@ -170,9 +172,7 @@ impl Krb5Conf {
         let path = java
             .property("java.security.krb5.conf")
             .unwrap_or("/etc/krb5.conf");
-        let read = fs::read_to_string(path)
-            .map(|text| Self::parse(&text))
-            .unwrap_or_default();
+        let read = Self::read(Path::new(path));
         let realm = java.property("java.security.krb5.realm").map(str::to_owned);
         Self {
             default_realm: realm.or(read.default_realm),
@@ -180,32 +180,123 @@ impl Krb5Conf {
         }
     }
 
+    fn read(path: &Path) -> Self {
+        let mut files = Krb5Files::default();
+        files.add_file(path);
+        let mut settings = Self::parse(&files.text);
+
+        // After a read error, Java uses its defaults. The readable settings may only be stricter than those.
+        if files.has_error {
+            settings.clock_skew_s = settings.clock_skew_s.map(|seconds| seconds.min(CLOCK_SKEW_S));
+        }
+        settings
+    }
+
     fn parse(text: &str) -> Self {
-        let mut settings = Self::default();
-        let (mut section, mut realm) = ("", "");
+        let mut defaults = BTreeMap::new();
+        let mut kdcs = Vec::new();
+        let (mut section, mut realm) = (String::new(), "");
+        let mut is_nested = false;
+
         for line in text.lines().map(str::trim) {
+            if line.starts_with(['#', ';']) {
+                continue;
+            }
             if let Some((name, _)) = line.strip_prefix('[').and_then(|rest| rest.split_once(']')) {
-                section = name;
+                section = name.trim().to_lowercase();
+                is_nested = false;
+            }
+            if line.ends_with(['{', '}']) {
+                is_nested = line.ends_with('{');
             }
             let Some((key, value)) = line.split_once('=') else {
                 continue;
             };
+
             let (key, value) = (key.trim(), value.trim());
-            match (section, key) {
-                ("libdefaults", "default_realm") => settings.default_realm = Some(value.to_owned()),
-                ("libdefaults", "clockskew") => settings.clock_skew_s = value.parse().ok(),
-                ("libdefaults", "permitted_enctypes") => {
-                    settings.permitted_ciphers = Some(cipher_numbers(value))
+            match (section.as_str(), key) {
+                // As in Java, the first value of a key applies.
+                ("libdefaults", _) if !is_nested => {
+                    defaults.entry(key).or_insert(value.trim_matches(['"', '\'']));
                 }
                 ("realms", _) if value.starts_with('{') => realm = key,
-                ("realms", "kdc") => settings
-                    .kdcs
-                    .extend(kdc(value).map(|kdc| (realm.to_owned(), kdc))),
+                ("realms", "kdc") => kdcs.extend(kdc(value).map(|kdc| (realm.to_owned(), kdc))),
                 _ => {}
             }
         }
-        settings
+
+        Self {
+            default_realm: defaults.remove("default_realm").map(str::to_owned),
+            clock_skew_s: defaults.remove("clockskew").and_then(|value| value.parse().ok()),
+            permitted_ciphers: defaults.remove("permitted_enctypes").map(cipher_numbers),
+            kdcs,
+        }
     }
+}
+
+/// The text of `krb5.conf`, in which the included files replace the `include` and `includedir` lines.
+#[derive(Default)]
+struct Krb5Files {
+    text: String,
+    visited: BTreeSet<PathBuf>,
+    /// Whether a file is unreadable, is not in UTF-8, or is included twice.
+    has_error: bool,
+}
+
+impl Krb5Files {
+    fn add_file(&mut self, path: &Path) {
+        let is_new = self.visited.insert(path.to_owned());
+        let Some(bytes) = read_bounded(path).ok().filter(|_| is_new) else {
+            self.has_error = true;
+            return;
+        };
+        self.has_error |= std::str::from_utf8(&bytes).is_err();
+
+        let text = String::from_utf8_lossy(&bytes);
+        let mut header = "";
+        for line in text.lines().map(str::trim) {
+            // The current section continues after an included file.
+            let kept = match line.split_once(' ') {
+                Some(("include", file)) => {
+                    self.add_file(Path::new(file.trim()));
+                    header
+                }
+                Some(("includedir", directory)) => {
+                    self.add_directory(Path::new(directory.trim()));
+                    header
+                }
+                _ => line,
+            };
+            if kept.starts_with('[') {
+                header = kept;
+            }
+            self.text.push_str(kept);
+            self.text.push('\n');
+        }
+    }
+
+    fn add_directory(&mut self, directory: &Path) {
+        let Ok(entries) = fs::read_dir(directory) else {
+            self.has_error = true;
+            return;
+        };
+        let entries = entries
+            .flatten()
+            .filter(|entry| is_included(&entry.file_name().to_string_lossy()));
+        let paths: BTreeSet<_> = entries.map(|entry| entry.path()).collect();
+
+        for path in paths.iter().filter(|path| !path.is_dir()) {
+            self.add_file(path);
+        }
+    }
+}
+
+/// Returns whether `includedir` reads a file with this name.
+fn is_included(name: &str) -> bool {
+    let is_plain = name
+        .chars()
+        .all(|c| c.is_ascii_alphanumeric() || matches!(c, '_' | '-'));
+    is_plain || (name.ends_with(".conf") && !name.starts_with('.'))
 }
 
 /// Returns the numbers of the AES types in a list. Like Java, it skips other names, including families such as `aes`.
@@ -344,5 +435,45 @@ mod tests {
             kdcs: vec![kdc("A", "one", 88), kdc("A", "two", 750), kdc("B", "::1", 88)],
         };
         assert_eq!(Krb5Conf::parse(text), expected);
+    }
+
+    #[test]
+    fn the_first_value_of_a_key_applies() {
+        let text = "[libdefaults]\n B = {\n clockskew = 900\n }\n default_realm = A\n clockskew = 10\n \
+                    permitted_enctypes = aes256-cts\n[libdefaults]\n default_realm = B\n clockskew = 600\n \
+                    permitted_enctypes = aes128-cts\n";
+        let expected = Krb5Conf {
+            default_realm: Some("A".to_owned()),
+            clock_skew_s: Some(10),
+            permitted_ciphers: Some(vec![18]),
+            kdcs: Vec::new(),
+        };
+        assert_eq!(Krb5Conf::parse(text), expected);
+    }
+
+    #[test]
+    fn restrictions_apply_from_included_files_and_despite_read_errors() {
+        let folder = tempfile::tempdir().unwrap();
+        let [main, directory] = ["krb5.conf", "krb5.conf.d"].map(|name| folder.path().join(name));
+        let policy = directory.join("crypto-policies");
+        fs::create_dir(&directory).unwrap();
+        fs::write(&policy, "[libdefaults]\npermitted_enctypes = aes256-cts\n").unwrap();
+        fs::write(directory.join("backup.old"), "[libdefaults]\nclockskew = 1\n").unwrap();
+
+        let read = |first_line: &[u8]| {
+            let rest = "\n[libdefaults]\nclockskew = 600\npermitted_enctypes = aes128-cts\n";
+            fs::write(&main, [first_line, rest.as_bytes()].concat()).unwrap();
+            let settings = Krb5Conf::read(&main);
+            (
+                settings.permitted_ciphers.unwrap(),
+                settings.clock_skew_s.unwrap(),
+            )
+        };
+        let with = |directive: &str, path: &Path| read(format!("{directive} {}", path.display()).as_bytes());
+
+        assert_eq!(with("include", &policy), (vec![18], 600));
+        assert_eq!(with("includedir", &directory), (vec![18], 600));
+        assert_eq!(with("include", &main), (vec![17], 300));
+        assert_eq!(read(b"# caf\xe9"), (vec![17], 300));
     }
 }
