@@ -10,7 +10,9 @@ use super::error::SettingError;
 use super::files::read_bounded;
 use super::jaas::LoginModule;
 use super::java_options::JavaOption;
+use super::listeners::SecurityProtocol;
 use super::sasl::SaslMechanism;
+use super::tls::TlsVersion;
 use super::value::split_list;
 use super::{keys, properties, tls};
 
@@ -22,6 +24,17 @@ const FAMILIES: [&str; 8] = [
     "jdk.sasl.",
     "jdk.security.",
     "jdk.tls.",
+    "ocsp.",
+];
+/// The families that concern only TLS and its certificates.
+const TLS_FAMILIES: [&str; 4] = ["jdk.certpath.", "jdk.disabled.", "jdk.tls.", "ocsp."];
+/// Prefixes of the properties that Java reads only from a file of security properties. Their `-D` form has no effect.
+const ONLY_IN_FILE: [&str; 6] = [
+    "jdk.certpath.disabledAlgorithms",
+    "jdk.disabled.namedCurves",
+    "jdk.sasl.disabledMechanisms",
+    "jdk.tls.disabledAlgorithms",
+    "jdk.tls.legacyAlgorithms",
     "ocsp.",
 ];
 const REVOCATION: [&str; 2] = ["com.sun.net.ssl.checkRevocation", "com.sun.security.enableCRLDP"];
@@ -38,10 +51,7 @@ const NOT_APPLIED: &str = "Ottla cannot apply this restriction. Set ssl.enabled.
 
 /// Returns an error for each option that Ottla cannot apply. Without TLS and SASL, no option concerns clients.
 pub(super) fn problems(config: &BrokerConfig) -> Vec<SettingError> {
-    let listeners = &config.listeners;
-    let protocols = listeners.all.iter().map(|listener| listener.protocol);
-    let mut protocols = protocols.chain(listeners.controller_protocol);
-    if !protocols.any(|protocol| protocol.has_tls() || protocol.has_sasl()) {
+    if !protocols(config).any(|protocol| protocol.has_tls() || protocol.has_sasl()) {
         return Vec::new();
     }
 
@@ -63,15 +73,22 @@ pub(super) fn problems(config: &BrokerConfig) -> Vec<SettingError> {
     config.java.options().iter().filter_map(problem).collect()
 }
 
+/// Returns the protocols of the listeners and of the connections to controllers.
+fn protocols(config: &BrokerConfig) -> impl Iterator<Item = SecurityProtocol> {
+    let of_listeners = config.listeners.all.iter().map(|listener| listener.protocol);
+    of_listeners.chain(config.listeners.controller_protocol)
+}
+
 fn property_problem(config: &BrokerConfig, name: &str, value: &str) -> Option<String> {
     match name {
-        SECURITY_FILE => security_file_problem(value),
+        SECURITY_FILE => security_file_problem(config, value),
         ALLOWED_MODULES => module_problem(config, value, true),
         DISALLOWED_MODULES if config.java.property(ALLOWED_MODULES).is_none() => {
             module_problem(config, value, false)
         }
         _ if REVOCATION.contains(&name) && !value.eq_ignore_ascii_case("false") => revocation_problem(config),
-        _ if FAMILIES.iter().any(|family| name.starts_with(family)) && !holds(name, value) => {
+        _ if ONLY_IN_FILE.iter().any(|start| name.starts_with(start)) => None,
+        _ if FAMILIES.iter().any(|family| name.starts_with(family)) && !holds(config, name, value) => {
             Some(NOT_APPLIED.to_owned())
         }
         _ => None,
@@ -79,7 +96,12 @@ fn property_problem(config: &BrokerConfig, name: &str, value: &str) -> Option<St
 }
 
 /// Returns whether Ottla admits no client that this property excludes.
-fn holds(name: &str, value: &str) -> bool {
+fn holds(config: &BrokerConfig, name: &str, value: &str) -> bool {
+    let has_tls = protocols(config).any(|protocol| protocol.has_tls());
+    if !has_tls && TLS_FAMILIES.iter().any(|family| name.starts_with(family)) {
+        return true;
+    }
+
     let is_at_least = |least: u32| value.parse().is_ok_and(|number: u32| number >= least);
     let versions = split_list(value);
     let has_version = |version: &str| versions.iter().any(|other| other == version);
@@ -97,7 +119,10 @@ fn holds(name: &str, value: &str) -> bool {
         "crypto.policy" => value == "unlimited",
         "java.security.manager" => matches!(value, "allow" | "disallow"),
         "jdk.tls.client.protocols" => has_version("TLSv1.2"),
-        "jdk.tls.server.protocols" => has_version("TLSv1.2") && has_version("TLSv1.3"),
+        "jdk.tls.server.protocols" => {
+            (has_version("TLSv1.2") || !tls::offers(config, TlsVersion::Tls12))
+                && (has_version("TLSv1.3") || !tls::offers(config, TlsVersion::Tls13))
+        }
         // The defaults of Java.
         "jdk.tls.maxCertificateChainLength" => is_at_least(10),
         "jdk.tls.maxHandshakeMessageSize" => is_at_least(32_768),
@@ -115,7 +140,7 @@ fn revocation_problem(config: &BrokerConfig) -> Option<String> {
     ))
 }
 
-fn security_file_problem(location: &str) -> Option<String> {
+fn security_file_problem(config: &BrokerConfig, location: &str) -> Option<String> {
     let path = location.trim_start_matches('=');
     let path = path.strip_prefix("file:").unwrap_or(path);
     let entries = read_bounded(Path::new(path))
@@ -131,7 +156,7 @@ fn security_file_problem(location: &str) -> Option<String> {
 
     let entry = entries.iter().find(|entry| {
         let is_harmless = HARMLESS_IN_FILE.iter().any(|start| entry.key.starts_with(start));
-        !is_harmless && !holds(&entry.key, &entry.value)
+        !is_harmless && !holds(config, &entry.key, &entry.value)
     })?;
     Some(format!("{path}:{}: {}: {NOT_APPLIED}", entry.line, entry.key))
 }

@@ -244,14 +244,11 @@ fn options_of_the_jvm_that_restrict_access_prevent_the_start() {
     for option in [
         "-Dcom.sun.net.ssl.checkRevocation=true",
         "-Dcom.sun.security.enableCRLDP=TRUE",
-        "-Docsp.enable=true",
         "-Djava.security.properties=/missing",
         "-Djava.security.manager",
         "-Djdk.tls.server.protocols=TLSv1.3",
         "-Djdk.tls.namedGroups=secp384r1",
         "-Djdk.tls.maxCertificateChainLength=2",
-        "-Djdk.certpath.disabledAlgorithms=SHA1",
-        "-Djdk.sasl.disabledMechanisms=PLAIN",
         "-Dorg.apache.kafka.allowed.login.modules=my.Module",
         "-Dorg.apache.kafka.disallowed.login.modules=org.apache.kafka.common.security.scram.ScramLoginModule",
         "-XX:VMOptionsFile=/options",
@@ -286,6 +283,51 @@ fn options_of_the_jvm_whose_rules_hold_are_accepted() {
     load(&[("ottla.ssl.crl.location", "/crl")], &revocation).unwrap();
     let of_one_listener = [("listener.name.safe.ottla.ssl.crl.location", "/crl")];
     assert_refused(&of_one_listener, &revocation, "ottla.ssl.crl.location");
+}
+
+#[test]
+fn security_properties_have_no_effect_as_options() {
+    let options = "-Docsp.enable=true -Djdk.certpath.disabledAlgorithms=SHA1 -Djdk.tls.disabledAlgorithms=TLSv1.2 \
+                   -Djdk.sasl.disabledMechanisms=PLAIN";
+    load(&[], &[("KAFKA_OPTS", options)]).unwrap();
+}
+
+#[test]
+fn restrictions_of_tls_are_accepted_without_tls() {
+    let only_sasl = [
+        ("listeners", "PLAINTEXT://:1,SAFE://:2,CONTROLLER://:4"),
+        (
+            NODE[1].0,
+            "PLAINTEXT:PLAINTEXT,SAFE:SASL_PLAINTEXT,CONTROLLER:PLAINTEXT",
+        ),
+    ];
+    let file = tempfile::NamedTempFile::new().unwrap();
+    let options = format!(
+        "-Djdk.tls.namedGroups=x25519 -Djava.security.properties={}",
+        file.path().display()
+    );
+
+    std::fs::write(&file, "ocsp.enable=true\njdk.tls.disabledAlgorithms=TLSv1.2\n").unwrap();
+    load(&only_sasl, &[("KAFKA_OPTS", &options)]).unwrap();
+
+    std::fs::write(&file, "jdk.sasl.disabledMechanisms=PLAIN\n").unwrap();
+    assert_refused(
+        &only_sasl,
+        &[("KAFKA_OPTS", &options)],
+        "jdk.sasl.disabledMechanisms",
+    );
+}
+
+#[test]
+fn the_server_protocols_of_the_jvm_must_include_those_of_each_listener() {
+    let option = [("KAFKA_OPTS", "-Djdk.tls.server.protocols=TLSv1.3")];
+    let general = ("ssl.enabled.protocols", "TLSv1.3");
+    let node = load(&[general], &option).unwrap();
+
+    let own = ("listener.name.safe.ssl.enabled.protocols", "TLSv1.2");
+    assert_refused(&[general, own], &option, "jdk.tls.server.protocols");
+    let dynamic = EffectiveConfig::new(node, [], [(general.0, "TLSv1.2")]);
+    assert!(dynamic.of_logins().is_err());
 }
 
 #[test]

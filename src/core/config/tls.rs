@@ -162,6 +162,16 @@ pub(super) fn listener_without_revocation(config: &BrokerConfig) -> Option<Strin
     found.map(|listener| listener.name.clone())
 }
 
+/// Returns whether any listener enables this version of TLS.
+pub(super) fn offers(config: &BrokerConfig, version: TlsVersion) -> bool {
+    config.listeners.all.iter().any(|listener| {
+        let config = config.for_listener(listener);
+        let lookup = &|key: &str| config.raw_value(key);
+        let versions = Reader { lookup, listener }.versions();
+        listener.protocol.has_tls() && versions.is_ok_and(|versions| versions.contains(&version))
+    })
+}
+
 /// Returns whether the listener refuses clients without a certificate.
 pub(super) fn requires_certificates(config: &BrokerConfig, listener: &Listener) -> bool {
     let lookup = &|key: &str| config.raw_value(key);
