@@ -459,6 +459,9 @@ async fn open_listener_security(
             error.problem += ". Delete the dynamic value with kafka-configs.sh, or override it in the file with the prefix of each listener";
             error
         })?;
+        if let Some(why) = in_force.ignored_inter_broker_mechanism() {
+            error!("ignored the dynamic sasl.mechanism.inter.broker.protocol, using that of the configuration file: {why}");
+        }
         let logins = Logins::open(&of_logins)?;
         let tls = TlsListeners::open_or_from_file(&in_force, clock)?;
         let brokers = open_to_brokers(&of_logins, &in_force)?;

@@ -2,11 +2,12 @@
 //!
 //! The errors never suggest removing the setting. The default that would apply instead accepts what the class rejects.
 
+use std::collections::BTreeSet;
+
 use super::broker::BrokerConfig;
 use super::error::SettingError;
 use super::keys;
 use super::settings::Settings as _;
-use super::synonyms::listener_base;
 use super::value::java_trim;
 
 const PRINCIPAL_BUILDER: &str = "principal.builder.class";
@@ -28,7 +29,7 @@ pub(super) fn unsupported(key: impl Into<String>, class: &str, replacement: &str
     SettingError::new(key, why)
 }
 
-/// Rejects policies, quota callbacks and principal builders, the latter also with the prefix of a listener.
+/// Rejects policies, quota callbacks and the principal builders that a listener would use.
 pub(super) fn problems(config: &BrokerConfig) -> Vec<SettingError> {
     let plugins = [
         (keys::CREATE_TOPIC_POLICY_CLASS_NAME, "ACLs"),
@@ -42,14 +43,22 @@ pub(super) fn problems(config: &BrokerConfig) -> Vec<SettingError> {
         let class = config.get(key).filter(|class| !class.is_empty())?;
         Some(unsupported(key, &class, replacement))
     });
-    let builders = config.raw_values().filter_map(|(key, class)| {
-        // The name of a listener can contain dots.
-        let is_builder = key == PRINCIPAL_BUILDER
-            || listener_base(key).is_some_and(|base| base.ends_with(PRINCIPAL_BUILDER));
+
+    let in_use = config.listeners.all.iter().filter_map(|listener| {
+        let config = config.for_listener(listener);
+        let own = format!(
+            "listener.name.{}.{PRINCIPAL_BUILDER}",
+            listener.name.to_lowercase()
+        );
+        let mut names = [own, PRINCIPAL_BUILDER.to_owned()].into_iter();
+        names.find_map(|key| config.raw_value(&key).map(|class| (key, class)))
+    });
+    let in_use: BTreeSet<_> = in_use.collect();
+    let builders = in_use.into_iter().filter_map(|(key, class)| {
         let class = java_trim(class);
         let is_custom = ![DEFAULT_PRINCIPAL_BUILDER, STRIMZI_PRINCIPAL_BUILDER].contains(&class);
         let replacement = "ssl.principal.mapping.rules or sasl.kerberos.principal.to.local.rules";
-        (is_builder && is_custom).then(|| unsupported(key, class, replacement))
+        is_custom.then(|| unsupported(key, class, replacement))
     });
     plugins.chain(builders).collect()
 }

@@ -418,6 +418,36 @@ fn options_of_the_jvm_also_restrict_dynamic_values() {
 }
 
 #[test]
+fn an_unusable_dynamic_inter_broker_mechanism_is_ignored() {
+    const KEY: &str = "sasl.mechanism.inter.broker.protocol";
+    let file = [("inter.broker.listener.name", "SAFE"), (KEY, "SCRAM-SHA-256")];
+    let config = with_dynamic(&file, &[(KEY, "PLAIN"), ("ssl.client.auth", "required")]);
+
+    let started = config.of_logins().unwrap();
+    assert_eq!(started.raw_value(KEY), Some("SCRAM-SHA-256"));
+    assert_eq!(started.raw_value("ssl.client.auth"), Some("required"));
+    assert_eq!(config.ignored_inter_broker_mechanism().unwrap().key, KEY);
+
+    // A request cannot set such a value.
+    let own = [(KEY, "PLAIN")].into_iter().collect();
+    let refused = crate::alter::validate_broker(&own, true, &with_dynamic(&file, &[]));
+    assert!(refused.is_err_and(|error| error.message.contains(KEY)));
+}
+
+#[test]
+fn a_dynamic_principal_builder_is_refused_only_if_a_listener_uses_it() {
+    const DEFAULT: &str = "org.apache.kafka.common.security.authenticator.DefaultKafkaPrincipalBuilder";
+    let dynamic = [("principal.builder.class", "my.Class")];
+    let file = [
+        ("listener.name.plaintext.principal.builder.class", DEFAULT),
+        ("listener.name.safe.principal.builder.class", DEFAULT),
+        ("listener.name.mutual.principal.builder.class", DEFAULT),
+    ];
+    with_dynamic(&file, &dynamic).of_logins().unwrap();
+    assert!(with_dynamic(&file[..2], &dynamic).of_logins().is_err());
+}
+
+#[test]
 fn a_dynamic_secret_is_read_only_from_a_regular_file() {
     const KEY: &str = "listener.name.safe.ssl.keystore.password";
     let provider = [

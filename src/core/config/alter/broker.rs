@@ -289,7 +289,11 @@ fn check_listeners(before: &EffectiveConfig, after: &EffectiveConfig) -> Option<
 /// Rejects SASL settings that prevent all logins. They take effect at the next restart, after which no client could log
 /// in to revert the change.
 fn check_logins(before: &EffectiveConfig, after: &EffectiveConfig) -> Option<String> {
-    let refused = before.of_logins().ok().and(after.of_logins().err());
+    before.of_logins().ok()?;
+
+    let was_usable = before.ignored_inter_broker_mechanism().is_none();
+    let newly_ignored = || after.ignored_inter_broker_mechanism().filter(|_| was_usable);
+    let refused = after.of_logins().err().or_else(newly_ignored);
     refused.map(|error| error.to_string())
 }
 

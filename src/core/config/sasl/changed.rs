@@ -17,28 +17,33 @@ use crate::{classes, java_restrictions, keys, peer_connections, tls};
 
 impl EffectiveConfig {
     /// Returns the startup configuration with the dynamic values that take effect at a start. The error names one that
-    /// Ottla cannot apply.
+    /// Ottla cannot apply. An unusable inter-broker mechanism is ignored, because it does not affect which clients can log in.
     pub fn of_logins(&self) -> Result<Arc<BrokerConfig>, SettingError> {
-        let config = self.at_start();
-        if config.without_dynamic.is_none() {
-            return Ok(config);
-        }
+        let mechanism = keys::SASL_MECHANISM_INTER_BROKER_PROTOCOL.name();
+        validated(self.at_start()).or_else(|first| {
+            let retried = validated(self.at_start_without(Some(mechanism)));
+            retried.map_err(|second| if first.key == mechanism { second } else { first })
+        })
+    }
 
-        let mut problems = check(&config).problems;
-        problems.extend(tls::check(&config).problems);
-        problems.extend(classes::problems(&config));
-        problems.extend(java_restrictions::problems(&config));
-        problems.extend(peer_connections::problems(&config));
-        match problems.into_iter().next() {
-            Some(error) => Err(config.locate(error)),
-            None => Ok(config),
-        }
+    /// Returns why [`Self::of_logins`] ignores the dynamic `sasl.mechanism.inter.broker.protocol`, if it does.
+    pub fn ignored_inter_broker_mechanism(&self) -> Option<SettingError> {
+        validated(self.at_start())
+            .err()
+            .filter(|_| self.of_logins().is_ok())
     }
 
     /// Like [`Self::of_logins`], without validation.
     pub(crate) fn at_start(&self) -> Arc<BrokerConfig> {
+        self.at_start_without(None)
+    }
+
+    fn at_start_without(&self, ignored: Option<&str>) -> Arc<BrokerConfig> {
         let applies = |key: &str| {
-            key.starts_with("ssl.") || key.starts_with("sasl.") || key == keys::PRINCIPAL_BUILDER_CLASS.name()
+            let is_security = key.starts_with("ssl.")
+                || key.starts_with("sasl.")
+                || key == keys::PRINCIPAL_BUILDER_CLASS.name();
+            is_security && ignored != Some(key)
         };
         let values: Vec<_> = self.broker_pairs().filter(|(key, _)| applies(key)).collect();
         if values.is_empty() || !self.node().is_broker {
@@ -62,6 +67,23 @@ impl EffectiveConfig {
         let pairs = self.cluster_pairs().chain(self.broker_pairs());
         let differing = pairs.filter(|(key, value)| self.node().raw_value(key) != Some(value));
         differing.map(|(key, _)| key).filter(has_no_effect).collect()
+    }
+}
+
+/// Checks the security settings if they include dynamic values. Those of the file were checked when it was loaded.
+fn validated(config: Arc<BrokerConfig>) -> Result<Arc<BrokerConfig>, SettingError> {
+    if config.without_dynamic.is_none() {
+        return Ok(config);
+    }
+
+    let mut problems = check(&config).problems;
+    problems.extend(tls::check(&config).problems);
+    problems.extend(classes::problems(&config));
+    problems.extend(java_restrictions::problems(&config));
+    problems.extend(peer_connections::problems(&config));
+    match problems.into_iter().next() {
+        Some(error) => Err(config.locate(error)),
+        None => Ok(config),
     }
 }
 
