@@ -160,15 +160,21 @@ impl TlsListeners {
             match tls.next_to_apply(config, now) {
                 Ok(None) => {}
                 Ok(Some((loaded, identity))) => {
-                    let changed = loaded.changed_stores(&tls.loaded.lock());
-                    *tls.loaded.lock() = loaded;
+                    let mut current = tls.loaded.lock();
+                    let changed = loaded.changed_stores(&current);
+                    *current = loaded;
                     tls.identity.store(Arc::new(identity));
+                    drop(current);
+
                     for store in changed {
                         info!(listener = %tls.listener.name, "{store} reloaded");
                     }
                     tls.log_certificates(now);
                 }
-                Err(why) => error!(listener = %tls.listener.name, "keeping the previous key store: {why}"),
+                Err(why) => {
+                    error!(listener = %tls.listener.name, "keeping the previous key store: {why}");
+                    tls.reload_lists();
+                }
             }
         }
     }
@@ -233,6 +239,27 @@ impl TlsListener {
             identity.check_mutual_trust(&before, now)?;
         }
         Ok(next)
+    }
+
+    /// Applies changed revocation lists to the current stores, so that a rejected store cannot delay a revocation.
+    fn reload_lists(&self) {
+        let listener = &self.listener.name;
+        let mut loaded = self.loaded.lock();
+        let [keys, trust, old_lists] = loaded.files;
+        let lists = loaded.settings.revocation_lists.as_deref().and_then(file_stamp);
+        if lists == old_lists {
+            return;
+        }
+
+        let before = self.identity.load_full();
+        match before.with_reloaded_lists(&loaded.settings, &read_bounded) {
+            Ok(identity) => {
+                loaded.files = [keys, trust, lists];
+                self.identity.store(Arc::new(identity));
+                info!(%listener, "revocation lists reloaded");
+            }
+            Err(why) => error!(%listener, "keeping the previous revocation lists: {why}"),
+        }
     }
 
     /// Logs the expiry of each certificate, and a warning if the brokers would not trust each other's certificates.
@@ -480,5 +507,59 @@ mod tests {
                 assert!(refusal.unwrap_err().to_string().contains(reason), "{key} {path}");
             }
         }
+    }
+
+    /// Returns a revocation list in PEM with these serial numbers.
+    fn revoke(authority: &rcgen::CertifiedIssuer<'static, rcgen::KeyPair>, serials: &[u64]) -> String {
+        let entry = |serial: &u64| rcgen::RevokedCertParams {
+            serial_number: (*serial).into(),
+            revocation_time: rcgen::date_time_ymd(2020, 1, 1),
+            reason_code: None,
+            invalidity_date: None,
+        };
+        let list = rcgen::CertificateRevocationListParams {
+            this_update: rcgen::date_time_ymd(2020, 1, 1),
+            next_update: rcgen::date_time_ymd(3000, 1, 1),
+            crl_number: 1.into(),
+            issuing_distribution_point: None,
+            revoked_certs: serials.iter().map(entry).collect(),
+            key_identifier_method: rcgen::KeyIdMethod::Sha256,
+        };
+        list.signed_by(authority).unwrap().pem().unwrap()
+    }
+
+    #[test]
+    fn revocation_lists_are_reloaded_although_a_store_is_rejected() {
+        let mut parameters = rcgen::CertificateParams::default();
+        parameters.is_ca = rcgen::IsCa::Ca(rcgen::BasicConstraints::Unconstrained);
+        let authority =
+            rcgen::CertifiedIssuer::self_signed(parameters, rcgen::KeyPair::generate().unwrap()).unwrap();
+
+        let mut parameters = rcgen::CertificateParams::new(vec!["localhost".to_owned()]).unwrap();
+        parameters
+            .distinguished_name
+            .push(rcgen::DnType::CommonName, "broker");
+        parameters.serial_number = Some(7_u64.into());
+        let key = rcgen::KeyPair::generate().unwrap();
+        let certificate = parameters.signed_by(&key, &authority).unwrap();
+
+        let folder = tempfile::tempdir().unwrap();
+        let [keys, trusted, list] =
+            ["key.pem", "trusted.pem", "revoked.pem"].map(|name| folder.path().join(name));
+        fs::write(&keys, format!("{}{}", key.serialize_pem(), certificate.pem())).unwrap();
+        fs::write(&trusted, authority.pem()).unwrap();
+        fs::write(&list, revoke(&authority, &[8])).unwrap();
+
+        let trust = (TRUST_STORE, trusted.to_str().unwrap());
+        let lists = ("ottla.ssl.crl.location", list.to_str().unwrap());
+        let config = config(&keys, &[MUTUAL[0], MUTUAL[1], trust, lists]);
+        let listeners = TlsListeners::open(&config, Arc::new(SystemClock)).unwrap();
+        listeners.check_connection("SAFE", None).unwrap();
+
+        fs::write(&keys, "half a fi").unwrap();
+        fs::write(&list, revoke(&authority, &[7, 8])).unwrap();
+        listeners.apply(&config);
+        let revoked = TrustError::Server(rustls::CertificateError::Revoked.into());
+        assert_eq!(listeners.check_connection("SAFE", None), Err(revoked));
     }
 }

@@ -63,7 +63,8 @@ pub struct UnmappedName(pub String);
 
 pub struct Identity {
     server: Arc<ServerConfig>,
-    rules: Rules,
+    rules: Arc<Rules>,
+    keys: Vec<Arc<CertifiedKey>>,
     /// Certificates in the key store with their aliases.
     certificates: Vec<(String, Certificate)>,
     /// Certificate chain of the first key.
@@ -101,12 +102,39 @@ impl Identity {
             .collect();
         let client_trust = trust.clone().filter(|_| settings.client_auth != ClientAuth::None);
         Ok(Self {
-            server: Arc::new(server(settings, provider, client_trust, keys)?),
-            rules,
+            server: Arc::new(server(settings, provider, client_trust, keys.clone())?),
+            rules: Arc::new(rules),
+            keys,
             certificates,
             chain,
             trust,
             requests_certificates: settings.client_auth != ClientAuth::None,
+        })
+    }
+
+    /// Reads only the revocation lists again. `settings` are those of this identity. Earlier session tickets are not valid
+    /// for the result.
+    pub fn with_reloaded_lists(
+        &self,
+        settings: &TlsSettings,
+        read: ReadFile<'_>,
+    ) -> Result<Self, SettingError> {
+        let lists = revocation(settings.revocation_lists.as_deref(), read)?;
+        let trust = self
+            .trust
+            .as_ref()
+            .map(|trust| Arc::new(trust.copy_with_revocation(lists)));
+        let client_trust = trust.clone().filter(|_| self.requests_certificates);
+        let provider = Arc::new(provider(&settings.cipher_suites));
+
+        Ok(Self {
+            server: Arc::new(server(settings, provider, client_trust, self.keys.clone())?),
+            rules: self.rules.clone(),
+            keys: self.keys.clone(),
+            certificates: self.certificates.clone(),
+            chain: self.chain.clone(),
+            trust,
+            requests_certificates: self.requests_certificates,
         })
     }
 

@@ -63,7 +63,7 @@ pub fn canonical_name(name: Element<'_>) -> Result<Vec<u8>, InvalidDer> {
 }
 
 /// A signature algorithm for copies.
-#[derive(Debug)]
+#[derive(Clone, Debug)]
 pub struct Algorithm {
     public_key: AlgorithmIdentifier,
     signature: AlgorithmIdentifier,

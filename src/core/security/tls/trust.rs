@@ -101,6 +101,20 @@ impl Trust {
         Self { revocation, ..self }
     }
 
+    /// Returns a copy with the same trusted certificates and other revocation lists.
+    pub fn copy_with_revocation(&self, revocation: Option<RevocationLists>) -> Self {
+        Self {
+            roots: self.roots.clone(),
+            unusable_roots: self.unusable_roots.clone(),
+            own: self.own.clone(),
+            subjects: self.subjects.clone(),
+            path_algorithms: self.path_algorithms.clone(),
+            handshake_algorithms: self.handshake_algorithms,
+            needs_certificate: self.needs_certificate,
+            revocation,
+        }
+    }
+
     /// Returns whether clients must present a certificate.
     pub fn needs_certificate(&self) -> bool {
         self.needs_certificate
