@@ -8,7 +8,7 @@ Any file of any node can be damaged, as long as each record keeps an intact copy
 - In a compacted log, no batch gets another offset that is unused. This is a known gap, which only `ottla scrub --compare` finds. `skipped` counts it.
 - Only one replica of a partition loses its `partition.metadata`, because a broker may then discard the whole replica.
 - Of a KRaft file and the file that protects it, only one is damaged between two starts of a node.
-- `meta.properties` is not damaged, because the node then refuses to start until an operator restores it.
+- `meta.properties` is not damaged, because an operator must restore it.
 """
 
 import contextlib

@@ -285,9 +285,6 @@ def rewrite(path, old, new):
 
 def test_foreign_meta(ctx, stopped):
     """Directories of another node or cluster are rejected."""
-    # Ottla compares the file with this copy, which a foreign directory would have with the foreign content.
-    for folder in stopped.log_dirs:
-        (folder / "meta.properties.copy").unlink(missing_ok=True)
     refused(ctx, stopped, lambda twin: [rewrite(folder / "meta.properties", "^node.id=1$", "node.id=7") for folder in twin.log_dirs], r"node\.?\s?id.*\b7\b")
     refused(ctx, stopped, lambda twin: rewrite(twin.log_dirs[1] / "meta.properties", "^cluster.id=.*$", "cluster.id=4L6g3nShT-eMCtK--X86sw"), r"4L6g3nShT-eMCtK--X86sw")
     refused(ctx, stopped, lambda twin: (twin.log_dirs[1] / "meta.properties").unlink(), r"data-1")

@@ -398,11 +398,14 @@ fn a_mistyped_cluster_id_is_reported_with_its_file() {
 #[test]
 fn a_format_before_each_start_refuses_a_damaged_file() {
     let folder = Folder::used();
-    folder.replace("a/meta.properties", "it-cluster", "it-clutter");
+    folder.replace("a/meta.properties", "version=1", "version=3");
     let before = files(folder.0.path());
     let command = format!("format -c {FILE} -t it-cluster-0000000000w --standalone --ignore-formatted");
     let (passed, output) = folder.run(&command.split(' ').collect::<Vec<_>>());
-    assert!(!passed && output.contains("differs from its copy"), "{output}");
+    assert!(
+        !passed && output.contains("cp a/meta.properties.copy"),
+        "{output}"
+    );
     assert!(files(folder.0.path()) == before);
 }
 
@@ -424,16 +427,15 @@ fn truncate_metadata_log(folder: &Folder) {
     let segment = format!("{METADATA_LOG}/00000000000000000000.log");
     let bytes = fs::read(folder.path(&segment)).unwrap();
     folder.write(&segment, &bytes[..bytes.len() - 1]);
+
+    // Otherwise, the last batch would not count if it is a NoOpRecord.
+    fs::remove_file(folder.path(&format!("{METADATA_LOG}/committed-offset"))).unwrap();
 }
 
 #[test]
 fn a_damaged_meta_properties_is_restored_by_the_printed_command() {
     let folder = Folder::used();
-    for (from, to) in [
-        ("version=1", "version=3"),
-        ("it-cluster", "it-clutter"),
-        ("directory.id", "directory.ie"),
-    ] {
+    for (from, to) in [("version=1", "version=3"), ("cluster.id", "cluster.ie")] {
         folder.replace("a/meta.properties", from, to);
         let before = files(&folder.path(METADATA_LOG));
         folder.assert_refused("cp a/meta.properties.copy a/meta.properties");
@@ -443,10 +445,11 @@ fn a_damaged_meta_properties_is_restored_by_the_printed_command() {
         let (passed, report) = folder.run(&["check", FILE]);
         assert!(passed, "{to}: {report}");
     }
-    // An intended change is accepted without the copy.
+
+    // As in Apache Kafka, a valid file may be changed.
     folder.replace("a/meta.properties", "cluster.id=", "cluster.id=another-");
-    fs::remove_file(folder.path("a/meta.properties.copy")).unwrap();
-    assert!(!folder.run(&["check", FILE]).1.contains("differs from its copy"));
+    let (passed, report) = folder.run(&["check", FILE]);
+    assert!(passed, "{report}");
 }
 
 #[test]

@@ -60,8 +60,7 @@ pub(super) fn changes(config: &BrokerConfig, image: &Image) -> Vec<String> {
     }
     if Some(version) <= MetadataVersion::parse("3.6") {
         if config.log_dirs.iter().any(|dir| *dir != config.metadata_log_dir) {
-            notes.push("before a return to a release older than 3.6.2, remove directory.id from each meta.properties, and delete each \
-                 meta.properties.copy".to_owned());
+            notes.push("before a return to a release older than 3.6.2, remove directory.id from each meta.properties".to_owned());
         }
         let entries = config
             .log_dirs

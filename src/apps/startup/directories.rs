@@ -63,7 +63,7 @@ pub(super) fn plan_format(config: &BrokerConfig, source: ConfigSource<'_>) -> Re
         );
     }
     if let Some(formatted) = directories.iter().find(is_formatted) {
-        // The cluster id of a damaged file may be wrong. The broker refuses that file before it writes to disk.
+        // The broker refuses an invalid file before it writes to disk, and prints the command that restores it.
         if meta_copy::check_against_copies(config).is_ok() {
             check_cluster_id(formatted, source)?;
         }
@@ -488,17 +488,17 @@ mod tests {
     }
 
     #[test]
-    fn a_damaged_cluster_id_is_not_taken_for_another_cluster() {
+    fn an_invalid_file_is_not_taken_for_that_of_another_cluster() {
         let root = tempfile::tempdir().expect("a directory");
         let config = load(&[("log.dirs", &root.path().display().to_string())]);
         let (source, path) = (variables(Some("first")), root.path().join("meta.properties"));
         prepare_directories(&config, source).expect("formatted");
         meta_copy::save(root.path());
         let text = std::fs::read_to_string(&path).expect("a file");
-        std::fs::write(&path, text.replace("=first", "=girst")).expect("a file");
+        std::fs::write(&path, text.replace("cluster.id", "cluster.ie")).expect("a file");
         assert_eq!(plan_format(&config, source).expect("the same cluster"), None);
         let refusal = meta_copy::check(&config).expect_err("a refusal").to_string();
-        assert!(refusal.contains("differs from its copy"), "{refusal}");
+        assert!(refusal.contains("To restore the file"), "{refusal}");
     }
 
     #[test]

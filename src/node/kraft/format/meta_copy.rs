@@ -1,4 +1,5 @@
-//! Detects a damaged `meta.properties` with a copy in the same directory (decision 27). Apache Kafka ignores the copy.
+//! A copy of `meta.properties` in the same directory, from which an operator restores an invalid or deleted file (decision 27).
+//! Apache Kafka ignores the copy.
 
 use std::collections::BTreeSet;
 use std::fs;
@@ -38,37 +39,29 @@ pub fn save(dir: &Path) {
     }
 }
 
-/// Fails with the command that restores a file, if it is invalid or its properties differ from those of its copy. Blocks.
-///
-/// A damaged id can still be valid, and only the operator can distinguish it from an intended change. The copy of another node is
-/// ignored, because a directory may be cloned for a new node.
+/// Fails with the command that restores a file, if it is invalid and has a copy. The copy of another node is ignored, because a
+/// directory may be cloned for a new node. Blocks.
 pub fn check_against_copies(config: &BrokerConfig) -> Result<(), StorageError> {
     let own = ["node", "broker"].map(|key| format!("{key}.id={}", config.node_id));
+    let is_own = |copy: Vec<u8>| {
+        String::from_utf8_lossy(&copy)
+            .lines()
+            .any(|line| own.iter().any(|own| own == line))
+    };
+
     for dir in directories(config) {
-        let (path, copy_path) = (dir.join(FILE_NAME), dir.join(COPY_NAME));
-        let (Ok(bytes), Some(copy)) = (fs::read(&path), doubled_file::read(&copy_path)) else {
-            continue;
-        };
-        let expected = property_lines(&copy);
-        let is_own = own.iter().any(|line| expected.contains(line));
-        if is_own && (property_lines(&bytes) != expected || invalid(dir).is_some()) {
-            let (path, copy_path) = (path.display(), copy_path.display());
+        let copy_path = dir.join(COPY_NAME);
+        if let Some(error) = invalid(dir)
+            && doubled_file::read(&copy_path).is_some_and(is_own)
+        {
             return Err(StorageError::Directory(format!(
-                "{path} differs from its copy. If you changed the file or formatted the directory again, delete {copy_path}. \
-                 Otherwise the file is damaged. To restore it, run: cp {copy_path} {path}"
+                "{error}. To restore the file, run: cp {} {}",
+                copy_path.display(),
+                dir.join(FILE_NAME).display()
             )));
         }
     }
     Ok(())
-}
-
-/// Returns the lines without comments. Their order and repetitions have no meaning.
-fn property_lines(file: &[u8]) -> BTreeSet<String> {
-    let text = String::from_utf8_lossy(file);
-    let lines = text
-        .lines()
-        .filter(|line| !line.is_empty() && !line.starts_with('#'));
-    lines.map(str::to_owned).collect()
 }
 
 /// Fails with the command that repairs a damaged file, if there is one. Blocks.
@@ -97,7 +90,7 @@ pub fn rewrite(config: &BrokerConfig, cluster_id: &str) -> Result<Vec<PathBuf>, 
         {
             return Err(StorageError::Directory(format!(
                 "{} is not damaged, and has the cluster id {}. If that id was mistyped, correct cluster.id in each {FILE_NAME} of \
-                 this node, and delete each {COPY_NAME}",
+                 this node",
                 dir.join(FILE_NAME).display(),
                 meta.identity.cluster_id
             )));
