@@ -11,7 +11,6 @@ use anyhow::{Result, anyhow};
 use ottla_broker::{Broker, Environment, Listening};
 use ottla_config::{BrokerConfig, Source};
 use ottla_kraft::format::{FormatOptions, InitialVoter, format};
-use ottla_kraft::metadata_log::repair::manual::accept_loss;
 use tokio::sync::Notify;
 use tokio::time::{sleep, timeout};
 use tracing::{error, info};
@@ -209,7 +208,7 @@ impl Node {
                     fail(format!("{} has exited: {error}", self.name));
                 }
                 if self.holds.get() == 0
-                    && let Err(why) = self.follow_advice(cluster, &error)
+                    && let Err(why) = Self::follow_advice(&error)
                 {
                     info!("the operator has failed: {why:#}");
                 }
@@ -222,21 +221,14 @@ impl Node {
         }
     }
 
-    /// Does what an error at startup tells the operator to do, in the cases that the documentation names.
-    fn follow_advice(&self, cluster: &Cluster, error: &str) -> Result<()> {
+    /// Does what an error at startup tells the operator to do, in the case that the documentation names.
+    fn follow_advice(error: &str) -> Result<()> {
         if let Some((_, rest)) = error.split_once("exists in two log directories: ") {
             let copies = rest.split([' ', '.']).filter(|word| word.starts_with(ROOT));
             let older =
                 any(copies.min_by_key(|path| fs::metadata(path).and_then(|copy| copy.created()).ok()))?;
             info!("removing {older}");
             fs::remove_dir_all(older)?;
-        } else if error.contains("--accept-loss")
-            && cluster.plan.voters == 1
-            && kernel::with(|kernel| kernel.volumes[self.volumes[0]].has_lost_power)
-        {
-            // A power loss can leave a hole in the unsynced batches, which looks like damage.
-            let result = accept_loss(&self.config(cluster)?)?;
-            info!("{result}");
         }
         Ok(())
     }

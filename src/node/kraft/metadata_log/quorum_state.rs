@@ -119,6 +119,11 @@ impl QuorumState {
         both.iter().all(|state| state.as_ref() == Some(self))
     }
 
+    /// Returns whether Ottla has written the state in or after the epoch of the last record in the log.
+    pub(super) fn has_current_copy(dir: &Path, log_epoch: i32) -> bool {
+        Self::read_copy(dir).is_some_and(|copy| copy.leader_epoch >= log_epoch)
+    }
+
     fn read_copy(dir: &Path) -> Option<Self> {
         let text = doubled_file::read(&dir.join(COPY_NAME))?;
         serde_json::from_slice(&text).and_then(Self::from_layout).ok()

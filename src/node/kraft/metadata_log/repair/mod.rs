@@ -26,11 +26,11 @@ use ottla_storage::{Log, LogDirs, read_topic_id};
 use tracing::{info, warn};
 
 use self::scan::Scan;
-use super::positions::{self, LOST, SYNCED};
+use super::positions::{self, COMMITTED, LOST, SYNCED};
 use super::quorum_state::{self, QuorumState, QuorumStateError};
 use super::store::{MetadataLog, MetadataLogError, io_error, log_config};
 
-/// Suffix of the removed data that a controller keeps until it has the records again.
+/// Suffix of the removed data that a controller keeps until it has the records again. The only voter never deletes it.
 const DAMAGED_SUFFIX: &str = "damaged";
 
 /// Repairs the metadata log and opens it. `dirs` starts with the directory that contains it. Blocks.
@@ -101,14 +101,37 @@ impl RepairPlan {
         });
         let earlier = stored_lost_end(&dir).map(|end| at_most(end.epoch, end.end_offset));
         let snapshots = scan.damaged_snapshots.iter().map(|(id, _)| id.position());
-        let ends = [synced, after_run, before_log, earlier].into_iter().flatten();
-        let lost_end = ends.chain(snapshots).max().filter(|end| *end > scan.end());
-        Ok(Some(Self {
+        let certain_end = [before_log, earlier].into_iter().flatten().chain(snapshots).max();
+        // A backup of a running node can have copied `synced-offset` after the log. Damage rarely ends a file with a whole batch.
+        let synced = synced.filter(|_| !scan.ends_with_whole_batch());
+        let lost_end = certain_end
+            .max(synced)
+            .max(after_run)
+            .filter(|end| *end > scan.end());
+
+        let mut plan = Self {
             dir,
             scan,
             quorum_state,
             lost_end,
-        }))
+        };
+        if certain_end <= Some(plan.scan.end()) && plan.has_lost_no_change(config, synced) {
+            plan.lost_end = None;
+        }
+        Ok(Some(plan))
+    }
+
+    /// Returns whether this is the only voter, and its intact records include all changes that it is known to have committed. The
+    /// later ones are NoOpRecords, or were not synced before a power failure.
+    fn has_lost_no_change(&self, config: &BrokerConfig, synced: Option<LogPosition>) -> bool {
+        let end = self.scan.end();
+        let committed = positions::read(&self.dir, COMMITTED).or(synced);
+
+        // Apache Kafka updates none of these files.
+        config.is_controller
+            && !self.has_other_voters(config)
+            && QuorumState::has_current_copy(&self.dir, self.scan.after_run.unwrap_or(end).epoch)
+            && committed.is_none_or(|committed| committed <= end)
     }
 
     /// Returns the damaged file, if the node has to fetch lost records from the quorum leader.
@@ -176,7 +199,7 @@ impl RepairPlan {
 
     fn apply(&self, config: &BrokerConfig, disk: &Disk) -> Result<(), MetadataLogError> {
         self.restore_quorum_state(disk)?;
-        let keeps_copies = config.is_controller && self.lost_end.is_some();
+        let keeps_copies = config.is_controller && (self.lost_end.is_some() || self.scan.after_run.is_some());
         if let Some(lost_end) = self.lost_end {
             let (file, offset) = (self.damaged_file().display(), self.scan.end().end_offset);
             warn!(%file, offset, lost_end_offset = lost_end.end_offset,
@@ -184,6 +207,15 @@ impl RepairPlan {
             if config.is_controller {
                 positions::replace(disk, &self.dir, LOST, lost_end)?;
             }
+        }
+        let synced = positions::read(&self.dir, SYNCED);
+        if self.lost_end.is_none() && synced > Some(self.scan.end()) {
+            warn!(
+                offset = self.scan.end().end_offset,
+                "metadata log ends before its synced offset, as in a copy of a running node"
+            );
+        }
+        if self.lost_end.is_some() || synced > Some(self.scan.end()) {
             disk.remove(&self.dir.join(SYNCED))?;
         }
         for (_, path) in &self.scan.damaged_snapshots {

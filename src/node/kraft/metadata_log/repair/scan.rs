@@ -126,6 +126,11 @@ impl Scan {
         })
     }
 
+    /// Returns whether the last byte of the log is that of an intact batch.
+    pub fn ends_with_whole_batch(&self) -> bool {
+        self.segments.last().is_some_and(|last| last.size_bytes > 0) && self.rest().next().is_none()
+    }
+
     fn snapshot_end(&self) -> LogPosition {
         (self.snapshot.as_ref()).map_or_else(LogPosition::default, |(id, _)| id.position())
     }

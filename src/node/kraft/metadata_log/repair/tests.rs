@@ -244,11 +244,8 @@ fn an_unreadable_lost_offset_does_not_end_the_repair() {
 #[test]
 fn only_unsynced_records_count_as_a_torn_tail() {
     let (last, positions) = batches().pop().unwrap();
-    for (len, is_synced) in [
-        (positions.start, true),
-        (positions.end - 1, true),
-        (positions.end - 1, false),
-    ] {
+    let len = positions.end - 1;
+    for is_synced in [true, false] {
         let controller = Controller::new(THREE_VOTERS);
         fs::write(controller.path(LOG), &golden(LOG)[..len]).unwrap();
         if !is_synced {
@@ -264,6 +261,78 @@ fn only_unsynced_records_count_as_a_torn_tail() {
         assert_eq!(log.log().log_end_offset(), last.base_offset);
         assert_eq!(log.lost_end(), is_synced.then_some(END));
     }
+}
+
+#[test]
+fn a_copy_of_a_running_controller_has_lost_nothing() {
+    let (last, positions) = batches().pop().unwrap();
+    for voters in [ONE_VOTER, THREE_VOTERS] {
+        let controller = Controller::new(voters);
+        positions::overwrite(&log_dir(&controller.config), COMMITTED, END).unwrap();
+        fs::write(controller.path(LOG), &golden(LOG)[..positions.start]).unwrap();
+
+        let log = controller.start().unwrap();
+
+        assert_eq!(
+            (log.log().log_end_offset(), log.lost_end()),
+            (last.base_offset, None)
+        );
+    }
+}
+
+#[test]
+fn the_only_voter_truncates_at_a_hole_after_its_last_committed_change() {
+    let (damaged, hole) = batches().into_iter().rev().nth(3).unwrap();
+    let before_hole = LogPosition {
+        end_offset: damaged.base_offset,
+        ..END
+    };
+    // A power failure can leave each of the files outdated or empty.
+    for (committed, synced) in [
+        (Some(before_hole), Some(END)),
+        (None, Some(before_hole)),
+        (None, None),
+    ] {
+        let controller = Controller::new(ONE_VOTER);
+        for (name, position) in [(COMMITTED, committed), (SYNCED, synced)] {
+            fs::write(controller.path(name), "").unwrap();
+            if let Some(position) = position {
+                positions::overwrite(&log_dir(&controller.config), name, position).unwrap();
+            }
+        }
+        let mut bytes = golden(LOG);
+        bytes[hole.clone()].fill(0);
+        fs::write(controller.path(LOG), &bytes).unwrap();
+
+        let log = controller.start().unwrap();
+
+        assert_eq!(
+            (log.log().log_end_offset(), log.lost_end()),
+            (damaged.base_offset, None)
+        );
+        assert_eq!(
+            fs::read(controller.path(&format!("{LOG}.damaged"))).unwrap(),
+            bytes[hole.start..]
+        );
+    }
+}
+
+#[test]
+fn the_only_voter_keeps_the_records_after_damage_in_a_log_of_apache_kafka() {
+    let controller = Controller::new(ONE_VOTER);
+    for name in [SYNCED, "quorum-state.copy"] {
+        fs::remove_file(controller.path(name)).unwrap();
+    }
+    controller.flip(LOG, batches().into_iter().rev().nth(3).unwrap().1.end - 1);
+
+    assert!(
+        controller
+            .start()
+            .err()
+            .unwrap()
+            .to_string()
+            .contains("--accept-loss")
+    );
 }
 
 #[test]
