@@ -24,6 +24,13 @@ def restart_damaged(cluster, node_id, *offsets, topic="t", is_killed=False):
     cluster.wait_for(topic, isr=sorted(cluster.state(topic).replicas))
 
 
+def cut_power(node):
+    """Kills the node, and removes its proof that the page cache has survived."""
+    node.kill9()
+    for log_dir in node.log_dirs:
+        (log_dir / ".lock").unlink()
+
+
 def log_bytes(node, topic="t"):
     return b"".join(segment.read_bytes() for segment in node.segments(topic))
 
@@ -228,7 +235,7 @@ def crash_and_truncate_the_last_leader(ctx, timeout_ms, controllers=1):
     cluster.create("t", [1, 2, 3], min_insync_replicas=2)
     cluster.write("t", *numbered(5))
     for node_id in (3, 2, 1):
-        cluster[node_id].kill9()
+        cut_power(cluster[node_id])
         cluster.wait_for("t", isr=list(range(1, node_id)))
     segment = cluster[1].segments("t")[0]
     data = segment.read_bytes()
@@ -252,6 +259,40 @@ def test_last_leader_has_lost_its_tail(ctx):
         expect_repaired(cluster[node_id], numbered(5), log_bytes(cluster[3]))
 
 
+@pytest.mark.parametrize("controller", [pytest.param("ottla", marks=pytest.mark.ci), "kafka"])
+def test_killed_process_stays_eligible(ctx, controller):
+    """A broker whose page cache has survived is elected at once, although the other broker is stopped and was the last leader. Requires ext4,
+    XFS or Linux 6.8."""
+    cluster = Cluster(ctx, 2, settings={RECOVERY_TIMEOUT: 600_000}, start=False)
+    cluster[101].kind = controller
+    cluster.start()
+    cluster.create("t", [1, 2], min_insync_replicas=2)
+    cluster.write("t", *numbered(5))
+    cluster[2].kill9()
+    cluster.wait_for("t", isr=[1], elr=[2])
+    cluster[1].stop()
+    cluster[2].start()
+    cluster.wait_for("t", leader=2)
+    assert cluster[2].stored("t") == numbered(5)
+
+
+@pytest.mark.ci
+def test_log_is_shortened_after_a_kill(ctx):
+    """The page cache has survived, but the log of the last leader is not the one that it has written. The other replica is elected."""
+    cluster = Cluster(ctx, 3)
+    cluster.create("t", [1, 2])
+    cluster.write("t", *numbered(5))
+    eventually(lambda: cluster[2].stored("t") == numbered(5), "the follower has the records")
+    cluster[2].stop()
+    cluster[1].kill9()
+    data = log_bytes(cluster[1])
+    cluster[1].segments("t")[0].write_bytes(data[: list(decode(data))[3].position])
+    cluster[1].start()
+    cluster[2].start()
+    cluster.wait_for("t", leader=2, isr=[1, 2])
+    cluster.expect_values("t", numbered(5))
+
+
 @pytest.mark.parametrize("end", ["timeout", "unclean election"])
 def test_replica_does_not_return_after_a_crash(ctx, end):
     """The partition has no leader until the timeout or an unclean election. The longest log of the returned replicas is then elected."""
@@ -266,20 +307,13 @@ def test_replica_does_not_return_after_a_crash(ctx, end):
 
 
 def test_longest_log_has_a_hole(ctx):
-    """The elected replica has the only copy of the last records, and one is damaged. Consumers stop there until the operator accepts that."""
+    """The elected replica has the only copy of the last records, and an unsynced one is damaged. It is dropped without an operator."""
     cluster = crash_and_truncate_the_last_leader(ctx, 600_000)
     cluster[2].segments("t")[0].write_bytes(b"")
     cluster[3].flip_bit("t", 3)
     for node_id in (1, 2, 3):
         cluster[node_id].start()
-    cluster.wait_for("t", leader=3)
-    eventually(lambda: cluster[3].fetch("t", 3, ReplicaId=REPAIR)["ErrorCode"] == CORRUPT_MESSAGE, "the record is damaged")
-    stays(lambda: cluster.state("t").isr == [3], "the followers stop at the damage", 2)
-
-    def accept():
-        ottla("repair", "t", "--accept-loss", "--yes", "-b", cluster.any.bootstrap)
-        return cluster.state("t").isr == [1, 2, 3]
-    eventually(accept, "the followers continue after the loss is accepted")
+    cluster.wait_for("t", leader=3, isr=[1, 2, 3])
     cluster.expect_values("t", ["v0", "v1", "v2", "v4"])
 
 

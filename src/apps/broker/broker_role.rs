@@ -21,7 +21,7 @@ use ottla_replica::log_cleaner::{CleanerSettings, CleanerStats, LogCleaner};
 use ottla_replica::log_manager::{Intervals, LogManager};
 use ottla_replica::replication::Replication;
 use ottla_replica::scrub::ScrubTasks;
-use ottla_tasks::critical;
+use ottla_tasks::{critical, spawn_blocking};
 use tokio::sync::oneshot;
 use tokio::task::JoinHandle;
 use tokio::time::timeout;
@@ -58,7 +58,12 @@ impl Joining {
         log_dirs: &LogDirSet,
     ) -> Result<BrokerRole, BrokerError> {
         let lifecycle = BrokerLifecycle::register(node.controller.clone(), self.identity.clone()).await?;
-        self.identity.previous_broker_epoch = lifecycle.epoch();
+        let epoch = lifecycle.epoch();
+        self.identity.previous_broker_epoch = epoch;
+
+        let dirs = log_dirs.data.clone();
+        spawn_blocking(move || dirs.record_run(epoch)).await?;
+
         tokio::select! {
             known = &mut self.is_known => known.map_err(io::Error::other)?,
             // If one metadata update contains this registration and its replacement, `is_known` is never signalled.

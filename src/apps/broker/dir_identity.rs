@@ -14,7 +14,7 @@ use ottla_storage::dirs::{IMPORT_JOURNAL, Owner};
 use ottla_storage::disk::Disk;
 use ottla_storage::names::{PartitionDirName, file_name};
 use ottla_storage::{StorageError, read_topic_id};
-use tracing::warn;
+use tracing::{info, warn};
 
 use super::BrokerError;
 
@@ -50,8 +50,8 @@ pub(super) fn check(config: &BrokerConfig) -> Result<(), BrokerError> {
     Ok(())
 }
 
-/// Loads the partitions of a broker, if [`check_known_to_cluster`] passes. Returns the broker epoch of the last clean
-/// shutdown, or -1 if records may have been lost since. Blocks.
+/// Loads the partitions of a broker, if [`check_known_to_cluster`] passes. Returns the broker epoch of the previous
+/// process, or -1 if records may have been lost since. Blocks.
 pub(super) fn load_partitions(node: &Node, image: &Image) -> Result<i64, BrokerError> {
     let (replicas, config) = (&node.replicas, &node.config);
     if !config.is_broker {
@@ -65,7 +65,14 @@ pub(super) fn load_partitions(node: &Node, image: &Image) -> Result<i64, BrokerE
         warn!(%partition, "log of an eligible replica is missing or too short; reporting an unclean shutdown");
         return Ok(-1);
     }
-    Ok(previous_broker_epoch(dirs.dirs()))
+
+    let epoch = previous_broker_epoch(dirs.dirs());
+    if epoch >= 0 && dirs.dirs().iter().any(|dir| !dir.was_clean_shutdown()) {
+        info!(
+            "page cache has survived the end of the previous process; this broker stays an eligible leader"
+        );
+    }
+    Ok(epoch)
 }
 
 /// Removes the journals of an import from ZooKeeper, which can no longer be undone once the partitions change. Fails if the

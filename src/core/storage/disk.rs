@@ -13,11 +13,12 @@ use std::path::{Path, PathBuf};
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, OnceLock};
 
-use arc_swap::ArcSwap;
+use arc_swap::{ArcSwap, ArcSwapOption};
 use nix::errno::Errno;
 use ottla_base::platform;
 use ottla_base::retry::is_out_of_descriptors;
 
+use crate::dirs::RunRecorder;
 use crate::error::{Result, StorageError};
 use crate::log_changes::LogChanges;
 use crate::names::DELETED_SUFFIX;
@@ -68,6 +69,7 @@ pub struct Disk {
     on_damage: OnceLock<Hook>,
     pub(crate) log_changes: LogChanges,
     pub(crate) quarantined: ArcSwap<Vec<QuarantinedFile>>,
+    pub(crate) run_recorder: ArcSwapOption<RunRecorder>,
 }
 
 type Hook = Box<dyn Fn() + Send + Sync>;
@@ -83,6 +85,7 @@ impl Disk {
             on_damage: OnceLock::new(),
             log_changes: LogChanges::default(),
             quarantined: ArcSwap::default(),
+            run_recorder: ArcSwapOption::empty(),
         }
     }
 
@@ -392,6 +395,9 @@ impl Disk {
             || is_exhausted;
         if !is_harmless || is_dead {
             self.go_offline(&error);
+            if let Some(recorder) = self.run_recorder.swap(None) {
+                recorder.revoke();
+            }
         }
         error
     }

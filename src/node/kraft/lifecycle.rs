@@ -46,15 +46,10 @@ pub struct Identity {
     pub registration_timeout_ms: u64,
 }
 
-/// Returns the broker epoch of the last clean shutdown if all log directories agree on it, and -1 otherwise.
+/// Returns the broker epoch of the previous process if all log directories have all its writes, and -1 otherwise. The controller
+/// then keeps the broker in its ELRs.
 pub fn previous_broker_epoch(dirs: &[Arc<LogDir>]) -> i64 {
-    let mut epochs = dirs.iter().map(|dir| {
-        if dir.was_clean_shutdown() {
-            dir.broker_epoch()
-        } else {
-            -1
-        }
-    });
+    let mut epochs = dirs.iter().map(|dir| dir.previous_broker_epoch().unwrap_or(-1));
     let first = epochs.next().unwrap_or(-1);
     if epochs.all(|epoch| epoch == first) {
         first

@@ -1,9 +1,11 @@
 //! System calls that exist only on Linux.
 
-use std::fs::File;
+use std::fs::{self, File};
 use std::io;
 use std::mem::MaybeUninit;
 use std::os::fd::{AsFd, AsRawFd};
+use std::os::unix::fs::MetadataExt;
+use std::path::Path;
 
 use nix::fcntl::{FallocateFlags, PosixFadviseAdvice, fallocate, posix_fadvise};
 use nix::libc;
@@ -84,6 +86,53 @@ pub fn preallocate(file: &File, len: u64) {
 /// Syncs the file system that contains `dir`.
 pub fn sync_file_system(dir: &File) -> io::Result<()> {
     Ok(nix::unistd::syncfs(dir)?)
+}
+
+/// Returns a text that changes whenever the file system of `file` may have lost unsynced writes: with each boot, and each time that
+/// it is mounted. Returns `None` if the kernel cannot show that. Blocks.
+pub fn page_cache_id(file: &File) -> Option<String> {
+    let boot_id = fs::read_to_string("/proc/sys/kernel/random/boot_id").ok()?;
+    let mount = match superblock_id(file) {
+        Some(id) => format!("superblock-{id}"),
+        None => format!("mount-{}", unique_mount_id(file)?),
+    };
+    Some(format!("{}/{mount}", boot_id.trim()))
+}
+
+/// Returns the inode number of the directory that ext4 and XFS have in sysfs while they are mounted. The numbers increase until the
+/// next boot. Unlike a mount id, this one is the same in each container.
+fn superblock_id(file: &File) -> Option<u64> {
+    let device = file.metadata().ok()?.dev();
+    let link = format!("/sys/dev/block/{}:{}", libc::major(device), libc::minor(device));
+    let device_dir = fs::canonicalize(link).ok()?;
+    let name = device_dir.file_name()?;
+
+    let dirs = ["/sys/fs/ext4", "/sys/fs/xfs"].map(|driver| Path::new(driver).join(name));
+    dirs.iter().find_map(|dir| Some(dir.metadata().ok()?.ino()))
+}
+
+/// Returns the mount id of Linux 6.8 and later. Earlier kernels reuse their ids.
+#[allow(unsafe_code)]
+fn unique_mount_id(file: &File) -> Option<u64> {
+    let mut status = MaybeUninit::<libc::statx>::zeroed();
+    let fd = libc::c_long::from(file.as_raw_fd());
+    let flags = libc::c_long::from(libc::AT_EMPTY_PATH);
+    let mask = libc::c_ulong::from(libc::STATX_MNT_ID_UNIQUE);
+
+    // SAFETY: the path is a C string, and the call writes at most one `statx`, for which all zeros are valid. glibc 2.26 has no
+    // function for this call. If it fails, the mask stays empty.
+    let status = unsafe {
+        libc::syscall(
+            libc::SYS_statx,
+            fd,
+            c"".as_ptr(),
+            flags,
+            mask,
+            status.as_mut_ptr(),
+        );
+        status.assume_init()
+    };
+    (status.stx_mask & libc::STATX_MNT_ID_UNIQUE != 0).then_some(status.stx_mnt_id)
 }
 
 /// Advises the kernel that the data read through this descriptor is not needed again. Failures are ignored.

@@ -62,6 +62,11 @@ pub fn sync_file_system(dir: &File) -> io::Result<()> {
     dir.sync_all()
 }
 
+/// POSIX cannot show that a file system has stayed mounted.
+pub fn page_cache_id(_file: &File) -> Option<String> {
+    None
+}
+
 pub fn advise_no_reuse(_file: &File) {}
 
 #[cfg(test)]

@@ -1,6 +1,7 @@
 //! A log directory.
 
 use std::collections::HashMap;
+use std::fs::File;
 use std::path::Path;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicIsize, Ordering};
@@ -10,6 +11,7 @@ use parking_lot::Mutex;
 
 use super::checkpointing::CheckpointFile;
 use super::clean_shutdown;
+use super::last_run::LastRun;
 use super::lock::DirLock;
 use super::meta_properties::{ClusterIdentity, MetaProperties, new_directory_id};
 use crate::disk::Disk;
@@ -25,6 +27,7 @@ pub struct LogDir {
     is_needed: bool,
     /// Broker epoch in `.kafka_cleanshutdown`, if the file existed at startup.
     clean_shutdown: Option<i64>,
+    pub(super) last_run: Option<LastRun>,
     loaded: AtomicBool,
     /// Whether the directory is cordoned: it receives no new replicas (KIP-1066).
     pub(super) cordoned: AtomicBool,
@@ -44,6 +47,7 @@ impl LogDir {
         let clean_shutdown = clean_shutdown::read(disk.root())?;
         Ok(Self {
             clean_shutdown,
+            last_run: LastRun::read(lock.file(), disk.root()),
             lock: Mutex::new(Some(lock)),
             ..Self::new(meta, disk, is_needed)
         })
@@ -68,6 +72,7 @@ impl LogDir {
             disk,
             is_needed,
             clean_shutdown: None,
+            last_run: None,
             loaded: AtomicBool::new(false),
             cordoned: AtomicBool::new(false),
             lock: Mutex::new(None),
@@ -137,7 +142,12 @@ impl LogDir {
         self.loaded.store(true, Ordering::Release);
     }
 
+    pub(super) fn lock_file(&self) -> Option<Arc<File>> {
+        Some(self.lock.lock().as_ref()?.file().clone())
+    }
+
     pub(super) fn unlock(&self) {
+        self.disk.run_recorder.store(None);
         if let Some(lock) = self.lock.lock().take() {
             lock.release();
         }

@@ -5,6 +5,7 @@
 
 use std::fs::File;
 use std::path::{Path, PathBuf};
+use std::sync::Arc;
 
 use nix::errno::Errno;
 use nix::fcntl::{FcntlArg, fcntl};
@@ -17,7 +18,7 @@ const FILE_NAME: &str = ".lock";
 
 /// The lock of a log directory.
 pub struct DirLock {
-    file: File,
+    file: Arc<File>,
     path: PathBuf,
 }
 
@@ -53,7 +54,10 @@ impl DirLock {
         let file = disk.create(&path)?;
         let whole_file = whole_file();
         match fcntl(&file, FcntlArg::F_SETLK(&whole_file)) {
-            Ok(_) => Ok(Self { file, path }),
+            Ok(_) => Ok(Self {
+                file: Arc::new(file),
+                path,
+            }),
             Err(Errno::EACCES | Errno::EAGAIN) => Err(StorageError::Directory(format!(
                 "{} is in use: {} holds {}. Stop it first, or set log.dirs to another directory",
                 disk.root().display(),
@@ -62,6 +66,10 @@ impl DirLock {
             ))),
             Err(errno) => Err(StorageError::io("lock", &path)(errno.into())),
         }
+    }
+
+    pub(super) fn file(&self) -> &Arc<File> {
+        &self.file
     }
 
     /// Releases the lock and removes the file, as Apache Kafka does at a clean shutdown.

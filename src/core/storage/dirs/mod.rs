@@ -17,6 +17,7 @@ mod creation;
 mod dir;
 mod future;
 mod inspection;
+mod last_run;
 mod load_all;
 mod lock;
 mod meta_properties;
@@ -44,6 +45,7 @@ pub(crate) use checkpointing::DirCheckpoints;
 pub use clean_shutdown::was_closed_cleanly;
 pub use dir::LogDir;
 pub use inspection::Inspection;
+pub(crate) use last_run::RunRecorder;
 pub use load_all::{Assignment, LoadOptions};
 pub use lock::{DirLock, lock_holder};
 pub use meta_properties::{ClusterIdentity, IMPORT_JOURNAL, MetaProperties, Owner, new_directory_id};
@@ -361,5 +363,7 @@ fn partition_dirs(dir: &LogDir) -> Result<Vec<(PathBuf, PartitionDirName)>> {
 mod checkpoint_tests;
 #[cfg(test)]
 mod exhaustion_tests;
+#[cfg(test)]
+mod last_run_tests;
 #[cfg(test)]
 mod tests;

@@ -406,6 +406,7 @@ impl UnrecoveredLog {
             uncompared_gaps: Mutex::default(),
             has_lost_its_end: end_offset < known.recovery_point,
             checked_dir_time: Mutex::default(),
+            run_entry: AtomicU64::new(0),
             loaded_end: AtomicI64::new(end_offset),
             unchecked_end: AtomicI64::new(parts.unchecked_end()),
             topic_partition: self.identity.topic_partition,

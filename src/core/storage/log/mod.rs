@@ -100,6 +100,8 @@ pub struct Log {
     has_lost_its_end: bool,
     /// Modification time of the directory at the last search for missing files.
     checked_dir_time: Mutex<Option<SystemTime>>,
+    /// Position at which [`Log::record_end`] writes, or 0 if it has none yet.
+    pub(crate) run_entry: AtomicU64,
     /// End of the records that are from before startup. The checkpointed high watermark may not cover all committed ones.
     loaded_end: AtomicI64,
     /// Reads from this offset on need no check.

@@ -53,7 +53,7 @@ pub fn with_load_options<T>(
     })
 }
 
-/// Returns a replicated partition whose log is missing or has lost its end, although this broker is an eligible leader. The
+/// Returns a replicated partition whose log is missing or has lost records, although this broker is an eligible leader. The
 /// broker must then not report a clean shutdown, because it would stay in the ELR and could be elected without the
 /// records (KIP-966).
 pub fn incomplete_eligible_replica(dirs: &LogDirs, image: &Image, node_id: i32) -> Option<TopicPartition> {
@@ -62,7 +62,10 @@ pub fn incomplete_eligible_replica(dirs: &LogDirs, image: &Image, node_id: i32) 
             state.replicas.len() > 1 && eligible_replicas(state).any(|id| id == node_id)
         });
         let mut partitions = shared.map(|(index, _)| TopicPartition::new(&*topic.name, *index));
-        partitions.find(|partition| dirs.get(partition).is_none_or(|log| log.has_lost_its_end()))
+        partitions.find(|partition| {
+            dirs.get(partition)
+                .is_none_or(|log| log.has_lost_its_end() || dirs.has_changed_since_crash(&log))
+        })
     })
 }
 

@@ -108,6 +108,7 @@ impl Partition {
                     return Ok(log.truncate_to(log.local_start_offset()).map(|()| None)?);
                 }
                 appended = Some(append(log, data, position.leader_epoch, now_ms)?);
+                log.record_end();
                 let offsets = position.offset..log.log_end_offset();
                 self.traffic.replicated(data.records.len(), offsets, data.high_watermark);
                 if self.throttled.as_follower() {

@@ -339,6 +339,9 @@ impl Partition {
         }
         let handed = self.waiters.has_readers().then(|| batch.clone());
         let info = log.append_as_leader(batch, leadership.epoch, origin, now_ms)?;
+        if !leadership.is_only_replica {
+            log.record_end();
+        }
         let has_advanced = self.raise_high_watermark(leadership);
         let handed = handed.and_then(|batch| self.for_readers(batch, &info, leadership.epoch));
         drop(role);

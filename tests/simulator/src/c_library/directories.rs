@@ -35,7 +35,7 @@ replace! {
         result.stx_mode = if status.is_directory { libc::S_IFDIR | 0o755 } else { libc::S_IFREG | 0o644 } as u16;
         (result.stx_dev_minor, result.stx_ino, result.stx_nlink) = (status.volume as u32, status.inode, status.links as u32);
         (result.stx_size, result.stx_blocks) = (status.len as u64, status.written_bytes.div_ceil(BLOCK_BYTES) as u64);
-        for (field, time) in [(&mut result.stx_mtime, status.modified), (&mut result.stx_btime, status.created)] {
+        for (field, time) in [(&mut result.stx_mtime, status.modified), (&mut result.stx_ctime, status.modified), (&mut result.stx_btime, status.created)] {
             (field.tv_sec, field.tv_nsec) = (time.as_secs().cast_signed(), time.subsec_nanos());
         }
         Ok(())
@@ -113,6 +113,14 @@ replace! {
     }
 }
 
+/// Serves `statx` as a raw system call, with which a node reads only the mount id.
+pub(super) fn read_mount_id(fd: Fd, result: &mut libc::statx) -> Result<usize> {
+    let volume = status(fd, "")?.volume;
+    result.stx_mask = libc::STATX_MNT_ID_UNIQUE;
+    result.stx_mnt_id = with(|kernel| kernel.volumes[volume].mount_id);
+    Ok(0)
+}
+
 fn locate(directory: Fd, path: &str) -> Result<Location<'_>> {
     with(|kernel| kernel.locate(directory, path))
 }
@@ -126,6 +134,10 @@ fn status(directory: Fd, path: &str) -> Result<Status> {
 fn open(directory: Fd, path: &str, flags: i32) -> Result<Fd> {
     if path == "/dev/null" {
         return with(|kernel| kernel.add_descriptor(Object::Null));
+    }
+    // The mount ids of the volumes show a power loss.
+    if path == "/proc/sys/kernel/random/boot_id" {
+        return with(|kernel| kernel.add_descriptor(Object::Text(b"simulated\n")));
     }
     let location = locate(directory, path)?;
     if flags & (libc::O_CREAT | libc::O_TRUNC) != 0 {

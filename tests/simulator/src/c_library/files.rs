@@ -34,7 +34,8 @@ replace! {
     }
 
     fn read(fd: Fd, buffer: *mut u8, len: usize) -> isize where (fd >= FIRST_FD) {
-        read_bytes(fd, None, slice::from_raw_parts_mut(buffer, len))
+        let buffer = slice::from_raw_parts_mut(buffer, len);
+        read_text(fd, buffer).map_or_else(|| read_bytes(fd, None, buffer), Ok)
     }
 
     fn pread64(fd: Fd, buffer: *mut u8, len: usize, position: usize) -> isize {
@@ -142,6 +143,13 @@ fn call<T>(
 
 fn status(fd: Fd) -> Result<Status> {
     with(|kernel| kernel.locate(fd, "").and_then(|file| kernel.status(&file)))
+}
+
+fn read_text(fd: Fd, buffer: &mut [u8]) -> Option<usize> {
+    with(|kernel| match kernel.object(fd) {
+        Ok(Object::Text(rest)) => std::io::Read::read(rest, buffer).ok(),
+        _ => None,
+    })
 }
 
 fn read_bytes(fd: Fd, position: Option<usize>, buffer: &mut [u8]) -> Result<usize> {

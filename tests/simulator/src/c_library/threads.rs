@@ -43,6 +43,7 @@ replace! {
         match number {
             libc::SYS_futex => futex(first, second as i32, third as u32, fourth),
             libc::SYS_getrandom => Ok(getrandom(first.cast(), second, 0).cast_unsigned()),
+            libc::SYS_statx => super::directories::read_mount_id(first.addr() as i32, &mut *(fifth as *mut libc::statx)),
             _ => Err(Errno::ENOSYS),
         }
     }

@@ -19,6 +19,8 @@ pub enum Object {
     File(OpenFile),
     /// `/dev/null`.
     Null,
+    /// The unread part of a file in `/proc`.
+    Text(&'static [u8]),
     /// A socket that neither listens nor is connected, with its bound address.
     Socket(Option<SocketAddrV4>),
     /// A listening socket with its accept queue.

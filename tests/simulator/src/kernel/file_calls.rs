@@ -10,7 +10,7 @@ use nix::libc::{O_ACCMODE, O_APPEND, O_CREAT, O_DIRECTORY, O_EXCL, O_RDONLY, O_T
 use super::volume::{Entry, InodeId, ROOT_INODE};
 use super::{Fd, Kernel, Object, ProcessId, Result, SCENARIO, VolumeId, Wait, block, preempt, sleep, with};
 
-/// The directory in which the volumes are mounted. No other path exists, except for `/dev/null`.
+/// The directory in which the volumes are mounted. No other path exists, except for `/dev/null` and the boot id.
 pub const ROOT: &str = "/sim";
 
 pub struct OpenFile {

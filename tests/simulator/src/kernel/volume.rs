@@ -64,7 +64,8 @@ pub struct Volume {
     pub name: String,
     pub faults: Faults,
     pub used_bytes: usize,
-    pub has_lost_power: bool,
+    /// Increases whenever the volume loses its page cache.
+    pub mount_id: u64,
     /// The paths whose removal has failed because they did not exist.
     pub failed_removals: BTreeSet<String>,
     has_ordered_journal: bool,
@@ -85,7 +86,7 @@ impl Volume {
             name: name.to_owned(),
             faults: Faults::default(),
             used_bytes: BLOCK_BYTES,
-            has_lost_power: false,
+            mount_id: 0,
             failed_removals: BTreeSet::new(),
             has_ordered_journal,
             inodes: [(ROOT_INODE, root)].into(),
@@ -231,7 +232,7 @@ impl Volume {
         );
         self.commit(|index, _| if is_ordered { index < kept } else { random.bool() });
         self.journal.clear();
-        self.has_lost_power = true;
+        self.mount_id += 1;
         for inode in self.inodes.values_mut() {
             inode.file.lose_power(random);
             inode.entries = inode.synced_entries.clone();

@@ -1,0 +1,176 @@
+//! The content of `.lock`, with which a broker proves that the crash of its previous process has lost no record (decision 31).
+//!
+//! ```text
+//! 362 <page cache id> <inode and change time of meta.properties>\n    the broker epoch, and the origin of the files
+//! topic id (16 bytes), partition (4), log end offset (8)              for each log
+//! ```
+//! The file is never synced, because it is valid only in the page cache to which it was written. The end offsets reveal a log that
+//! another program has replaced or shortened. Apache Kafka ignores the content, and a clean shutdown removes the file.
+
+use std::collections::HashMap;
+use std::fs::File;
+use std::io::Read;
+use std::os::unix::fs::{FileExt, MetadataExt};
+use std::path::Path;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, Ordering};
+
+use ottla_base::platform;
+
+use super::{LogDir, LogDirs, meta_properties};
+use crate::log::Log;
+
+/// Topic id and partition.
+type Key = [u8; 20];
+const ENTRY_BYTES: usize = size_of::<Key>() + size_of::<i64>();
+
+/// The state in which the previous process has left a log directory.
+pub(super) struct LastRun {
+    broker_epoch: i64,
+    end_offsets: HashMap<Key, i64>,
+}
+
+impl LastRun {
+    /// Returns `None` unless the file was written to the same page cache, and the directory was not restored since.
+    pub fn read(lock: &File, dir: &Path) -> Option<Self> {
+        // A restore sets the modification time to that of the original.
+        let file = lock.metadata().ok()?;
+        if file.len() == 0 || (file.ctime(), file.ctime_nsec()) != (file.mtime(), file.mtime_nsec()) {
+            return None;
+        }
+
+        // Closing another descriptor of the file would release the lock.
+        let mut bytes = Vec::new();
+        Read::read_to_end(&mut &*lock, &mut bytes).ok()?;
+        let mut parts = bytes.splitn(2, |byte| *byte == b'\n');
+        let (broker_epoch, written_origin) = str::from_utf8(parts.next()?).ok()?.split_once(' ')?;
+        if written_origin != origin(lock, dir)? {
+            return None;
+        }
+
+        // A log that has returned to the directory has several entries, of which the last one is current.
+        let entries = parts.next()?.chunks(ENTRY_BYTES).map(|entry| {
+            let (key, offset) = entry.split_first_chunk()?;
+            Some((*key, i64::from_be_bytes(offset.try_into().ok()?)))
+        });
+        Some(Self {
+            broker_epoch: broker_epoch.parse().ok()?,
+            end_offsets: entries.collect::<Option<_>>()?,
+        })
+    }
+}
+
+/// Writes the file for the next process. Failures are ignored, because that process can do without a proof.
+pub(crate) struct RunRecorder {
+    lock: Arc<File>,
+    len: AtomicU64,
+}
+
+impl RunRecorder {
+    fn start(lock: Arc<File>, dir: &Path, broker_epoch: i64, logs: &[Arc<Log>]) -> Option<Self> {
+        let mut bytes = format!("{broker_epoch} {}\n", origin(&lock, dir)?).into_bytes();
+        for log in logs {
+            log.run_entry.store(bytes.len() as u64, Ordering::Relaxed);
+            bytes.extend(entry(log));
+        }
+
+        // After a truncation to zero, ext4 would write the file to the disk when it is closed.
+        let len = bytes.len() as u64;
+        if lock
+            .write_all_at(&bytes, 0)
+            .and_then(|()| lock.set_len(len))
+            .is_err()
+        {
+            drop(lock.set_len(0));
+            return None;
+        }
+        Some(Self {
+            lock,
+            len: len.into(),
+        })
+    }
+
+    /// Removes the proof, because the page cache may have dropped writes.
+    pub fn revoke(&self) {
+        drop(self.lock.set_len(0));
+    }
+}
+
+impl Log {
+    /// Records the log end offset for the next process. Writes to the page cache, like an append.
+    pub fn record_end(&self) {
+        let recorder = self.disk().run_recorder.load();
+        let Some(recorder) = &*recorder else { return };
+
+        let mut position = self.run_entry.load(Ordering::Relaxed);
+        if position == 0 {
+            position = recorder.len.fetch_add(ENTRY_BYTES as u64, Ordering::Relaxed);
+            self.run_entry.store(position, Ordering::Relaxed);
+        }
+        drop(recorder.lock.write_all_at(&entry(self), position));
+    }
+}
+
+impl LogDir {
+    /// Returns the broker epoch of the previous process, if the directory has all its writes: it has shut down cleanly, or the page
+    /// cache has survived its crash.
+    pub fn previous_broker_epoch(&self) -> Option<i64> {
+        if self.was_clean_shutdown() {
+            return Some(self.broker_epoch());
+        }
+        self.last_run.as_ref().map(|run| run.broker_epoch)
+    }
+}
+
+impl LogDirs {
+    /// Returns whether a log lacks records that it had when the previous process crashed, although the page cache has survived.
+    pub fn has_changed_since_crash(&self, log: &Log) -> bool {
+        let dir = self.dir(log.dir_id()).filter(|dir| !dir.was_clean_shutdown());
+        let Some(run) = dir.and_then(|dir| dir.last_run.as_ref()) else {
+            return false;
+        };
+
+        let end_offset = run.end_offsets.get(&key(log)).copied().unwrap_or(0);
+        log.log_end_offset() < end_offset || !log.damaged_ranges().is_empty()
+    }
+
+    /// Starts to record this run, in which the broker has registered with `broker_epoch`. Blocks.
+    pub fn record_run(&self, broker_epoch: i64) {
+        for dir in self.dirs.iter().filter(|dir| !dir.is_offline()) {
+            let mut logs = self.logs();
+            logs.retain(|log| log.dir_id() == dir.id());
+
+            let recorder = dir
+                .lock_file()
+                .and_then(|lock| RunRecorder::start(lock, dir.path(), broker_epoch, &logs));
+            dir.disk().run_recorder.store(recorder.map(Arc::new));
+        }
+    }
+}
+
+/// Identifies the page cache and the directory. A copy gives `meta.properties` a new change time, even if it keeps the inode.
+fn origin(lock: &File, dir: &Path) -> Option<String> {
+    let page_cache = platform::page_cache_id(lock)?;
+    let file = dir.join(meta_properties::FILE_NAME).metadata().ok()?;
+    Some(format!(
+        "{page_cache} {}/{}.{}",
+        file.ino(),
+        file.ctime(),
+        file.ctime_nsec()
+    ))
+}
+
+fn key(log: &Log) -> Key {
+    let mut key = Key::default();
+    key[..16].copy_from_slice(log.topic_id().as_bytes());
+    key[16..].copy_from_slice(&log.topic_partition().partition.to_be_bytes());
+    key
+}
+
+fn entry(log: &Log) -> [u8; ENTRY_BYTES] {
+    let mut entry = [0; ENTRY_BYTES];
+    let (name, offset) = entry.split_at_mut(size_of::<Key>());
+    name.copy_from_slice(&key(log));
+    offset.copy_from_slice(&log.log_end_offset().to_be_bytes());
+    entry
+}
