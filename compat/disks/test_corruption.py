@@ -25,6 +25,7 @@ CORRUPTIONS = int(os.environ.get("CORRUPTIONS", "30"))
 CORRUPTIONS_PER_DATA_SET = 200
 GROUP_OFFSET = 17
 COORDINATOR_DIRS = ("__consumer_offsets-0", "__transaction_state-0")
+DROPPED_UNSYNCED = re.compile("dropp(ed|ing) unsynced records")
 
 
 class SingleNode:
@@ -57,11 +58,14 @@ class SingleNode:
     def restore(self, copy):
         shutil.rmtree(self.broker.data_dir)
         shutil.copytree(copy, self.broker.data_dir)
+        self.is_clean = (copy / ".kafka_cleanshutdown").exists()
 
     def examine(self, damaged, findings):
         """Starts the node and returns the outcome."""
         if not launch(self.broker):
             return refusal(self.broker, damaged, findings)
+        if damaged.offsets and not self.is_clean and DROPPED_UNSYNCED.search(self.broker.log_text()):
+            return "unsynced batches are dropped"
         if damaged.offsets and damaged.path.parent.name in COORDINATOR_DIRS and not self.has_loaded(damaged.path.parent.name):
             self.accept_loss(damaged.path.parent.name)
         with Client(self.broker) as client:

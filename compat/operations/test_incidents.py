@@ -6,7 +6,7 @@ from contextlib import ExitStack
 
 import _records
 import pytest
-from _cluster import Cluster, ottla, succeeded
+from _cluster import Cluster, TransactionalProducer, ottla, stays, succeeded
 from _records import numbered
 
 from disks import Disk
@@ -95,22 +95,40 @@ def test_hole_in_metadata_log(ctx):
     cluster.expect_values("t", ["v"])
 
 
-@pytest.mark.ottla
-@pytest.mark.slow
-def test_holes_in_all_replicas(ctx):
-    """The documented steps restore a partition after a power failure has damaged all its replicas."""
-    cluster = Cluster(ctx, 2)
-    cluster.create("t", [1, 2], min_insync_replicas=2)
-    cluster.write("t", *numbered(20))
+def cut_power_with_holes(cluster, index):
     for node in cluster.nodes.values():
         node.kill9()
     for broker in cluster.brokers:
-        lose_batch(broker, "t", 15)
+        lose_batch(broker, "t", index)
     cluster.launch()
-    cluster.alter("t", min_insync_replicas=1)
-    eventually(lambda: ottla("topic", "trim", "t", "--before", 16, "--yes", "-b", cluster.any.bootstrap)[0] == 0, "the damaged range is deleted", 30)
+
+
+@pytest.mark.ottla
+@pytest.mark.ci
+def test_holes_in_all_replicas(ctx):
+    """A partition continues by itself after a power failure has damaged the same unsynced batch on all its replicas."""
+    cluster = Cluster(ctx, 2)
+    cluster.create("t", [1, 2], min_insync_replicas=2)
+    cluster.write("t", *numbered(20))
+    cut_power_with_holes(cluster, 15)
     cluster.wait_for("t", isr=[1, 2])
-    cluster.expect_values("t", numbered(20)[16:], offset=16)
+    cluster.write("t", "new")
+    cluster.expect_values("t", [*numbered(15), *numbered(20)[16:], "new"])
+
+
+@pytest.mark.ottla
+def test_holes_in_all_replicas_with_transactions(ctx):
+    """The hole has replaced an abort marker. It is not dropped, because the next marker would commit the aborted record."""
+    cluster = Cluster(ctx, 2)
+    cluster.create("t", [1, 2], min_insync_replicas=2)
+    producer = TransactionalProducer(cluster)
+    for value, commit in (("aborted", False), ("committed", True)):
+        producer.write("t", value)
+        producer.end(commit)
+    cluster.expect_values("t", ["committed"])
+    cut_power_with_holes(cluster, 1)
+    eventually(lambda: "lost" in ottla("repair", "t", "-b", cluster.any.bootstrap)[1], "the range is reported as lost", 30)
+    stays(lambda: "aborted" not in cluster.leader("t").read("t")[0], "the aborted record is hidden", 3)
 
 
 @pytest.mark.ottla

@@ -34,6 +34,7 @@ mod readiness;
 mod releases;
 mod test_controls;
 mod tiering;
+mod transaction_recovery;
 
 use std::io;
 use std::net::SocketAddr;
@@ -253,6 +254,7 @@ impl Broker {
             // and other nodes would stop because their requests are denied.
             serve(&mut self.server, &self.node, &self.service, |l| l.is_controller)?;
             role.unfenced(&self.node.controller).await?;
+            transaction_recovery::run(&self.node).await;
             tokio::spawn(resume_moves(self.node.clone()));
             tokio::spawn(critical("sampler", sample_regularly(Arc::downgrade(&self.node))));
         }

@@ -11,7 +11,7 @@ use ottla_base::ids::{uuid_from_string, uuid_to_string};
 
 use crate::disk::{Disk, Durability};
 use crate::error::{Result, StorageError};
-use crate::reads::read_text;
+use crate::reads::{read_if_exists, read_text};
 
 pub const FILE_NAME: &str = "partition.metadata";
 /// Temporary name during a write.
@@ -45,6 +45,12 @@ pub(crate) fn resembles(dir: &Path, topic_id: Uuid) -> bool {
     );
     let pairs = text.bytes().zip(bytes).skip(text.len() - 22);
     pairs.filter(|(a, b)| a == b && *a != b'A').count() >= 11
+}
+
+/// Returns whether the file is missing, empty or zeroed, as a power failure before its first sync can leave it.
+pub(crate) fn is_unwritten(dir: &Path) -> bool {
+    let bytes = read_if_exists(&dir.join(FILE_NAME));
+    bytes.is_ok_and(|bytes| bytes.unwrap_or_default().iter().all(|byte| *byte == 0))
 }
 
 pub(crate) fn write(disk: &Disk, dir: &Path, topic_id: Uuid, durability: Durability) -> Result<()> {

@@ -82,9 +82,31 @@ impl MarkerWriter {
         // Appends to all partitions before it waits for the first one.
         let written: Vec<_> = partitions
             .iter()
-            .map(|partition| self.write_one(marker, partition, deadline))
+            .map(|partition| {
+                self.synced_if_abort(marker, partition, self.write_one(marker, partition, deadline))
+            })
             .collect();
         join_all(written).await
+    }
+
+    /// Syncs an abort marker in a partition without another replica. If a power failure removed it, the next commit of the producer
+    /// would also commit the aborted records.
+    async fn synced_if_abort(
+        &self,
+        marker: TxnMarker,
+        name: &TopicPartition,
+        written: impl Future<Output = ErrorCode>,
+    ) -> ErrorCode {
+        let error = written.await;
+        if error != ErrorCode::None || marker.kind != EndTxn::Abort {
+            return error;
+        }
+
+        let Some(partition) = self.replicas.by_name(&name.topic, name.partition) else {
+            return ErrorCode::UnknownTopicOrPartition;
+        };
+        let synced = partition.sync_if_only_replica().await;
+        synced.err().map_or(ErrorCode::None, |error| error.code())
     }
 
     fn write_one(

@@ -146,6 +146,9 @@ fn a_comparison_skips_deleted_records() {
 fn a_loss_is_only_accepted_if_all_replicas_are_damaged() {
     let (cluster, ottla) = replicated(&[]);
     cluster.kill(3).unwrap();
+    // Unsynced records would be dropped without an operator.
+    let checkpoint = cluster.data_dir().join("node-3/recovery-point-offset-checkpoint");
+    fs::write(checkpoint, "0\n1\nt 0 3\n").unwrap();
     (1..=3).for_each(|broker| flip_bit(&segment(&cluster, broker), 2 * BATCH_BYTES - 2));
     ottla.fails("scrub t --broker 1,2", 1, "2 problems");
     ottla.wait_for_state("waiting");

@@ -1,6 +1,7 @@
 //! Tests for transactions over the protocol: commit, abort, fencing, timeouts and restarts.
 
 mod crash;
+mod power_failure;
 mod producer;
 
 use std::path::Path;

@@ -37,6 +37,7 @@ pub struct Assignment {
     pub topic_id: Uuid,
     /// Whether an empty log may replace a directory with another topic id, or without one.
     pub is_replaceable: bool,
+    pub is_only_replica: bool,
 }
 
 /// Content of the checkpoint files of a log directory.
@@ -162,6 +163,17 @@ impl LogDirs {
         if highest.max(known.cleaned_to.unwrap_or(0)) > log.log_end_offset() {
             log.invalidate_checkpoints();
         }
+
+        let is_only_replica =
+            || (options.assignment)(partition, Some(topic_id)).is_some_and(|it| it.is_only_replica);
+        if !known.clean_shutdown
+            && is_only_replica()
+            && let Err(error) = log.drop_unsynced_damage(known.high_watermark, options.now_ms)
+        {
+            // On a full disk, the intact records are still served.
+            tracing::error!(%partition, %error, "failed to drop damaged records after an unclean shutdown");
+            dir.disk().check()?;
+        }
         Ok(())
     }
 }
@@ -173,7 +185,11 @@ fn rename_stray(dir: &LogDir, partition: &TopicPartition, path: &Path, topic_id:
     }
     let name = suffixed_dir_name(partition, Uuid::new_v4(), "stray");
     let stray = dir.path().join(name);
-    tracing::warn!(path = %path.display(), "renamed stray partition: it is not in the cluster metadata");
+    if topic_id.is_some() {
+        tracing::warn!(path = %path.display(), "renamed stray partition: it is not in the cluster metadata");
+    } else {
+        tracing::warn!(path = %path.display(), "renamed stray partition: it has no topic id");
+    }
     dir.disk().rename(path, &stray)?;
     dir.disk().sync_dir(dir.path())
 }
@@ -234,8 +250,10 @@ pub(super) fn identify(
     if partition_metadata::resembles(path, assigned.topic_id) {
         return Ok(Identified::Damaged(assigned.topic_id));
     }
-    // The file is synced before any record, so a power failure cannot have caused this.
-    if !assigned.is_replaceable && (recovery_point > 0 || has_records(path)?) {
+    // The file is synced before any record. If a power failure has emptied it, no record was promised to be durable.
+    let may_have_synced_records =
+        recovery_point > 0 || (!partition_metadata::is_unwritten(path) && has_records(path)?);
+    if !assigned.is_replaceable && may_have_synced_records {
         let file = path.join(partition_metadata::FILE_NAME);
         let what = format!(
             "the topic id is lost, and this may be the only replica with all records. Start again when another replica is the leader. Or, unless \

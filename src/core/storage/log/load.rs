@@ -68,6 +68,32 @@ impl Checkpointed {
         segments_hash: None,
     };
 
+    /// Returns the recovery point of a log that was loaded with this end offset.
+    fn recovery_point_at(&self, end_offset: i64) -> i64 {
+        if self.clean_shutdown {
+            end_offset
+        } else {
+            self.recovery_point.min(end_offset)
+        }
+    }
+
+    /// Returns the offset below which the records of a recovered log are known to be synced.
+    fn synced_end(&self, config: &LogConfig, log: &Recovered) -> i64 {
+        if self.clean_shutdown {
+            return i64::MAX;
+        }
+        let checkpointed = match config.flush_messages {
+            1 => self.recovery_point.max(self.high_watermark),
+            _ => self.recovery_point,
+        };
+
+        // A backup of a running node can have copied the checkpoints after the segment. Damage rarely ends a file with a whole batch.
+        let missing_end = log.damaged_ranges.last().filter(|range| {
+            range.position > 0 && range.position == range.end && range.next_offset == log.end_offset
+        });
+        missing_end.map_or(checkpointed, |range| range.first_offset.min(checkpointed))
+    }
+
     /// See [`Log::is_uncompacted`].
     pub(super) fn is_uncompacted(&self, config: &LogConfig) -> bool {
         !config.cleanup_compact && self.cleaned_to.is_none()
@@ -390,21 +416,18 @@ impl UnrecoveredLog {
     ) -> Arc<Log> {
         let (local_start, end_offset) = (parts.local_start, parts.end_offset);
         let end = End::of(&parts.segments, end_offset);
-        let recovery_point = if known.clean_shutdown {
-            end_offset
-        } else {
-            known.recovery_point.min(end_offset)
-        };
         // Recovery has rebuilt the indexes of all segments after the trusted ones, and they are not synced yet.
         let first_rebuilt = parts.segments.get(trusted_count(&parts.segments, known));
         let indexed_point = first_rebuilt.map_or(end.segment_base, |segment| segment.base_offset());
         let latest_epoch = parts.epochs.latest().map_or(-1, |entry| i64::from(entry.epoch));
+        let unsynced_at_start = known.synced_end(&self.config, &parts)..end_offset;
         let seeds = Uuid::new_v4().as_u64_pair();
         Arc::new_cyclic(|me| Log {
             suspected_gaps: Mutex::default(),
             has_gap_between_segments: AtomicBool::new(false),
             uncompared_gaps: Mutex::default(),
             has_lost_its_end: end_offset < known.recovery_point,
+            unsynced_at_start,
             checked_dir_time: Mutex::default(),
             run_entry: AtomicU64::new(0),
             loaded_end: AtomicI64::new(end_offset),
@@ -425,7 +448,7 @@ impl UnrecoveredLog {
             tiered_end: AtomicI64::new(0),
             high_watermark: AtomicI64::new(known.high_watermark.clamp(local_start, end_offset)),
             first_unstable: AtomicI64::new(STABLE),
-            recovery_point: AtomicI64::new(recovery_point),
+            recovery_point: AtomicI64::new(known.recovery_point_at(end_offset)),
             indexed_point: AtomicI64::new(indexed_point),
             last_flush_ms: AtomicI64::new(now_ms),
             truncations: AtomicU64::new(0),

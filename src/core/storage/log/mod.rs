@@ -37,6 +37,7 @@ mod segment_swap;
 mod tiering;
 mod timestamps;
 mod truncate;
+mod unsynced;
 
 use std::collections::HashMap;
 use std::ops::{DerefMut, Range, RangeInclusive};
@@ -98,6 +99,8 @@ pub struct Log {
     uncompared_gaps: Mutex<Vec<Range<i64>>>,
     /// See [`Log::has_lost_its_end`].
     has_lost_its_end: bool,
+    /// See [`Log::was_unsynced`].
+    unsynced_at_start: Range<i64>,
     /// Modification time of the directory at the last search for missing files.
     checked_dir_time: Mutex<Option<SystemTime>>,
     /// Position at which [`Log::record_end`] writes, or 0 if it has none yet.
@@ -170,6 +173,13 @@ pub struct ProducerSummary {
     pub coordinator_epoch: i32,
     /// First offset of the open transaction, or −1 if there is none.
     pub current_txn_start_offset: i64,
+}
+
+impl ProducerSummary {
+    /// Returns whether the partition has an open transaction or a marker of this producer.
+    pub fn is_transactional(&self) -> bool {
+        self.current_txn_start_offset >= 0 || self.coordinator_epoch >= 0
+    }
 }
 
 impl From<&ProducerEntry> for ProducerSummary {

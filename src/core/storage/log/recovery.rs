@@ -4,7 +4,8 @@
 //! are [scanned](super::scan), and their indexes are rebuilt.
 //!
 //! Recovery truncates a torn tail: invalid, unsynced bytes at the end of the log after an unclean shutdown. It never truncates an intact
-//! batch. If the tail has a batch with a valid checksum but an impossible offset, the quarantine gets a copy of the file. Other invalid bytes become a [`DamagedRange`], which keeps its offsets until it is [repaired](super::repair).
+//! batch. If the tail has a batch with a valid checksum but an impossible offset, the quarantine gets a copy of the file. Other invalid bytes become a [`DamagedRange`], which keeps its offsets until it is [repaired](super::repair)
+//! or [dropped](super::unsynced).
 
 #![deny(clippy::indexing_slicing)]
 

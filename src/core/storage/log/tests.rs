@@ -21,6 +21,7 @@ mod tiering;
 mod transactions;
 mod truncation;
 mod txn_faults;
+mod unsynced;
 mod verification;
 
 use std::path::Path;

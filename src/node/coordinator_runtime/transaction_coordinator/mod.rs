@@ -14,6 +14,7 @@ mod tests;
 mod verifier;
 mod worker;
 
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::atomic::{AtomicI16, Ordering};
 use std::sync::{Arc, Weak};
 use std::time::Duration;
@@ -23,8 +24,10 @@ use futures::FutureExt;
 use futures::future::Either;
 use ottla_base::{Clock, ErrorCode};
 use ottla_config::{Key, Settings, keys};
-use ottla_coordinator::request::Request;
-use ottla_coordinator::transaction::command::{EndTransaction, InitProducerId};
+use ottla_coordinator::request::{DescribeTransaction, Request};
+use ottla_coordinator::transaction::command::{
+    Description, EndTransaction, InitProducerId, ListTransactions,
+};
 use ottla_coordinator::transaction::{Command, Response, TransactionConfig, TransactionShard};
 use ottla_kraft::producer_ids::ProducerIds;
 use ottla_metadata::features::TRANSACTION_VERSION;
@@ -33,6 +36,7 @@ use ottla_replica::{Partition, ReplicaManager};
 use ottla_storage::batch::Codec;
 use ottla_tasks::critical;
 use tokio::runtime::Handle;
+use tracing::warn;
 
 use super::coordinator_loop::partition_log::PartitionLog;
 use super::coordinator_loop::shards::Shards;
@@ -178,6 +182,60 @@ impl TransactionCoordinator {
         self.shards
             .submit(partition, request.into_command())
             .map(R::response)
+    }
+
+    /// Describes the transactional ids of these producers. Fails unless this node has loaded all partitions of
+    /// `__transaction_state`.
+    pub async fn describe_producers(
+        &self,
+        producer_ids: BTreeSet<i64>,
+    ) -> Result<Vec<Description>, ErrorCode> {
+        let image = self.image.load_full();
+        let topic = image.topics.by_name(TRANSACTION_STATE);
+        let partitions = topic.ok_or(ErrorCode::CoordinatorNotAvailable)?.partitions.len();
+        let filters = Arc::new(ListTransactions {
+            states: BTreeSet::new(),
+            producer_ids,
+            duration_ms: -1,
+        });
+
+        let mut described = Vec::new();
+        for partition in (0..).take(partitions) {
+            for listed in self.submit_to(partition, filters.clone()).await? {
+                let request = DescribeTransaction(listed.transactional_id);
+                described.push(self.submit_to(partition, request).await?);
+            }
+        }
+        Ok(described)
+    }
+
+    /// Fences each producer that has used a later epoch than its coordinator has stored, and skips the epochs up to that one.
+    /// `used` has these epochs by producer id.
+    pub async fn skip_epochs(&self, used: &BTreeMap<i64, i16>) -> Result<(), ErrorCode> {
+        for stored in self.describe_producers(used.keys().copied().collect()).await? {
+            let Some(&used_epoch) = used
+                .get(&stored.producer_id)
+                .filter(|used| **used > stored.producer_epoch)
+            else {
+                continue;
+            };
+            warn!(
+                transactional_id = stored.transactional_id,
+                stored_epoch = stored.producer_epoch,
+                used_epoch,
+                "transaction coordinator has lost producer epochs; skipping them"
+            );
+
+            // The next producer sets its own timeout.
+            let request = InitProducerId {
+                transactional_id: stored.transactional_id,
+                timeout_ms: 1,
+                ..InitProducerId::default()
+            };
+            let is_used = |(id, epoch): (i64, i16)| id == stored.producer_id && epoch <= used_epoch;
+            while is_used(self.init_producer_id(request.clone()).await?) {}
+        }
+        Ok(())
     }
 
     /// Returns the partition of `__transaction_state` that stores a transactional id.

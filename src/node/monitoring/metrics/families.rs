@@ -235,7 +235,7 @@ families! {
     REPAIR_BYTES Counter "ottla_log_repair_fetched_bytes_total" []
         "Bytes that repairs have fetched from other replicas.";
     DROPPED_OFFSETS Counter "ottla_log_dropped_offsets_total" []
-        "Lost offsets that were dropped with `ottla repair --accept-loss`.";
+        "Lost offsets that a repair has dropped: unsynced ones, or with `ottla repair --accept-loss`.";
     SCRUB_BYTES Counter "ottla_scrub_read_bytes_total" []
         "Bytes that the scrubber has read.";
     SCRUB_FINDINGS Counter "ottla_scrub_findings_total" ["kind"]

@@ -47,6 +47,7 @@ pub fn with_load_options<T>(
             state.replicas.contains(&node_id).then(|| Assignment {
                 topic_id: topic.id,
                 is_replaceable: is_deleted || is_replaceable(state, node_id),
+                is_only_replica: state.replicas.len() == 1,
             })
         },
         file_delete_delay_ms: config.get(keys::LOG_SEGMENT_DELETE_DELAY_MS),

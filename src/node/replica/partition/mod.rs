@@ -378,8 +378,23 @@ impl Partition {
         self: &Arc<Self>,
         info: &AppendInfo,
     ) -> impl Future<Output = Result<(), ReplicaError>> + Send + use<> {
-        let end = info.last_offset + 1;
-        let round = info.flush_due.then(|| self.commits.request_round());
+        self.sync_before(info.last_offset + 1, info.flush_due)
+    }
+
+    /// Makes all records durable if the partition has no other replica.
+    pub fn sync_if_only_replica(
+        self: &Arc<Self>,
+    ) -> impl Future<Output = Result<(), ReplicaError>> + Send + use<> {
+        let is_only_replica = self.read_role().leadership().is_ok_and(|it| it.is_only_replica);
+        self.sync_before(self.log.load().log_end_offset(), is_only_replica)
+    }
+
+    fn sync_before(
+        self: &Arc<Self>,
+        end: i64,
+        is_due: bool,
+    ) -> impl Future<Output = Result<(), ReplicaError>> + Send + use<> {
+        let round = is_due.then(|| self.commits.request_round());
         if round.is_some_and(|round| round.is_first) {
             self.threads.syncers.submit(self.clone());
         }

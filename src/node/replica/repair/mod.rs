@@ -26,7 +26,7 @@ use ottla_metadata::image;
 use ottla_peers::PeerError;
 use ottla_peers::fetch::{Fetch, From};
 use ottla_peers::list_offsets::OffsetSpec;
-use ottla_storage::ReadError;
+use ottla_storage::{ProducerSummary, ReadError};
 use ottla_tasks::{critical, spawn_blocking};
 use parking_lot::Mutex;
 use tokio::sync::{Notify, Semaphore, mpsc, oneshot};
@@ -91,7 +91,7 @@ impl RepairCounts {
         self.fetched_bytes.load(Ordering::Relaxed)
     }
 
-    /// Returns the number of lost offsets that were dropped at the request of an operator.
+    /// Returns the number of lost offsets that the repair has dropped.
     pub fn dropped_offsets(&self) -> u64 {
         self.dropped_offsets.load(Ordering::Relaxed)
     }
@@ -314,6 +314,7 @@ impl Partition {
         };
         self.repair.accepted.lock().retain(is_damaged);
         outcome.lost.retain(is_damaged);
+        self.accept_unsynced_losses(&mut round.sources, &mut outcome);
         let mut last_round = self.repair.last_round.lock();
         for offsets in outcome.lost.iter().filter(|lost| !last_round.lost.contains(lost)) {
             tracing::error!(partition = %self.name(), ?offsets, "no replica has an intact copy of damaged records; see `ottla repair`");
@@ -324,6 +325,33 @@ impl Partition {
         *last_round = outcome;
         drop(last_round);
         self.wake_waiters();
+    }
+
+    /// Accepts the loss of the records that no replica has, and that this one had not synced before it crashed. Transactions
+    /// need an operator, because a lost marker could expose aborted records.
+    fn accept_unsynced_losses(&self, sources: &mut Sources<'_>, outcome: &mut Outcome) {
+        let log = sources.log;
+        let is_unsynced = |lost: &Range<i64>| log.was_unsynced(lost.start);
+        if outcome.is_waiting || !outcome.lost.iter().any(is_unsynced) {
+            return;
+        }
+        if log
+            .active_producers()
+            .iter()
+            .any(ProducerSummary::is_transactional)
+        {
+            return;
+        }
+
+        // A loss that is accepted already stays in the outcome: other damage in its segment, or a failure, prevents the rewrite.
+        let accepted = self.repair.accepted.lock().clone();
+        let is_new = |lost: &mut Range<i64>| {
+            is_unsynced(lost) && !accepted.contains(lost) && !sources.may_have_rejected_copy(lost)
+        };
+        for offsets in outcome.lost.extract_if(.., is_new) {
+            tracing::warn!(partition = %self.name(), ?offsets, "dropping unsynced records that no replica has");
+            self.accept_loss(offsets);
+        }
     }
 }
 

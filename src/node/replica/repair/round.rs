@@ -416,7 +416,7 @@ impl Round<'_> {
             tracing::info!(%partition, ?offsets, segments, "rewrote segments with new indexes");
         }
         for offsets in dropped {
-            tracing::warn!(%partition, ?offsets, "dropped lost records, as the operator has requested");
+            tracing::warn!(%partition, ?offsets, "dropped lost records");
         }
         self.counts.record_rewrite(segments, dropped);
     }

@@ -82,6 +82,17 @@ pub(super) enum Found {
 }
 
 impl Sources<'_> {
+    /// Returns whether a replica may have a batch at the start of `lost`, although it does not fit the local leader epochs.
+    pub fn may_have_rejected_copy(&mut self, lost: &Range<i64>) -> bool {
+        let is_copy = |batch: AnyBatch| batch.last_offset() < lost.end;
+        let mut replicas = self.replicas.iter();
+        replicas.any(|source| match (self.fetch)(source.broker_id, lost.start) {
+            Response::Records { records, .. } => AnyBatch::parse(&records).is_ok_and(is_copy),
+            Response::Missing { .. } => false,
+            Response::Unavailable => true,
+        })
+    }
+
     /// Returns whether this replica is outside the ISR, and lacks committed records of the first source.
     pub fn is_catching_up(&mut self) -> bool {
         let (Some(source), i64::MIN) = (self.replicas.first(), self.consistent_end) else {

@@ -417,7 +417,7 @@ fn a_topic_id_is_restored_if_half_of_it_is_left() {
 #[test]
 fn a_lost_topic_id_does_not_make_the_last_leader_a_stray() {
     let text = |id| format!("version: 0\ntopic_id: {}", uuid_to_string(id)).into_bytes();
-    let mut stopped = Stopped::new(false);
+    let mut stopped = Stopped::new(true);
     for content in [None, Some(&[][..]), Some(&[0; 43]), Some(&text(OTHER_ID))] {
         stopped.damage("partition.metadata", content);
         let error = stopped.load().unwrap_err().to_string();
@@ -435,6 +435,10 @@ fn a_lost_topic_id_does_not_make_the_last_leader_a_stray() {
     assert_eq!(stopped.load().unwrap(), 0, "the directory of a deleted topic");
 
     stopped = Stopped::new(false);
+    stopped.damage("partition.metadata", Some(&[]));
+    assert_eq!(stopped.load().unwrap(), 0, "a log that was never synced");
+
+    stopped = Stopped::new(true);
     change(&mut stopped.node, 2, &[2]);
     stopped.damage("partition.metadata", None);
     assert_eq!(stopped.load().unwrap(), 0, "a replica that can be fetched again");

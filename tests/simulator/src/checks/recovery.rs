@@ -82,8 +82,8 @@ pub async fn await_repair(cluster: &Cluster) {
     must("repair all damage", async || check_scrub().await).await;
 }
 
-/// Cuts the power of all nodes, which may lose acknowledged records. When the operator has accepted that, the cluster must
-/// recover, and its replicas must agree.
+/// Cuts the power of all nodes, which may lose acknowledged records. The cluster must recover, and its replicas must agree.
+/// Only replicated topics may need an operator who accepts a loss.
 pub async fn check_blackout(cluster: &Cluster) -> Result<()> {
     let has_dropped_keys = Cell::new(false);
     join_all(cluster.nodes().into_iter().map(async |node| {
@@ -96,7 +96,9 @@ pub async fn check_blackout(cluster: &Cluster) -> Result<()> {
         let client = connect().await?;
         let lost = plan_losses(&client).await?;
         has_dropped_keys.update(|has| has || lost.iter().any(|row| is_compacted(&row.offsets.topic)));
-        repairs::accept_losses(&client, &lost).await?;
+        if cluster.plan.replication_factor > 1 {
+            repairs::accept_losses(&client, &lost).await?;
+        }
         check_partitions(cluster, &client, None).await?;
         check_scrub().await
     })

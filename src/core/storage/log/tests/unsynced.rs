@@ -1,0 +1,158 @@
+//! Tests of the only replica of a partition after a power failure.
+
+use super::damage::{mutate, written};
+use super::transactions::{data, end};
+use super::*;
+use crate::batch::control::EndTxn;
+
+fn restart_alone(bench: &mut Bench, known: Checkpointed) {
+    bench.restart(known);
+    bench
+        .log
+        .drop_unsynced_damage(known.high_watermark, 1000)
+        .unwrap();
+}
+
+/// Zeroes the batch that has this position in its segment.
+fn zero_batch(bench: &Bench, base: i64, index: usize) {
+    mutate(bench, base, |bytes| {
+        let size_at = |position: usize| {
+            batch::BatchHeader::parse(&bytes[position..])
+                .unwrap()
+                .size_bytes()
+        };
+        let start = (0..index).fold(0, |position, _| position + size_at(position));
+        let end = start + size_at(start);
+        bytes[start..end].fill(0);
+    });
+}
+
+/// Returns the first offsets of the aborted transactions, after checking that none is open.
+fn aborted(log: &Log) -> Vec<i64> {
+    log.raise_high_watermark(log.log_end_offset());
+    assert_eq!(log.last_stable_offset(), log.log_end_offset());
+
+    let segments = log.segments();
+    let entries = segments
+        .iter()
+        .flat_map(|segment| segment.txn_index().entries().unwrap());
+    entries.map(|txn| txn.first_offset).collect()
+}
+
+#[test]
+fn the_log_is_truncated_at_a_hole_and_the_quarantine_keeps_the_rest() {
+    let (mut bench, bases) = written();
+    zero_batch(&bench, bases[2], 1);
+
+    restart_alone(&mut bench, synced_to(bases[2]));
+
+    let hole = bases[2] + 2;
+    assert_eq!(
+        (bench.log.log_end_offset(), bench.log.damaged_ranges().len()),
+        (hole, 0)
+    );
+    assert_eq!(bench.log.disk().quarantined_files().len(), bases.len() - 2);
+    bench.append(99, &["next"]);
+    bench.restart_cleanly();
+    assert_eq!(
+        read_from(&bench.log, 0, 500, ReadBound::LogEnd).len() as i64,
+        hole + 1
+    );
+}
+
+#[test]
+fn synced_records_are_not_dropped() {
+    // With `flush.messages=1`, the high watermark covers only synced records.
+    for (flush_messages, recovery_point) in [(i64::MAX, 4), (1, 0)] {
+        let (mut bench, _) = written();
+        zero_batch(&bench, 0, 1);
+        bench.config = Arc::new(LogConfig {
+            flush_messages,
+            ..small()
+        });
+
+        restart_alone(
+            &mut bench,
+            Checkpointed {
+                high_watermark: 4,
+                ..synced_to(recovery_point)
+            },
+        );
+
+        assert_eq!(
+            (bench.log.log_end_offset(), bench.log.damaged_ranges().len()),
+            (60, 1)
+        );
+    }
+}
+
+#[test]
+fn the_segments_after_an_empty_one_are_kept() {
+    let (mut bench, bases) = written();
+    mutate(&bench, bases[2], Vec::clear);
+
+    restart_alone(&mut bench, synced_to(bases[1]));
+
+    for _ in 0..2 {
+        let read = read_from(&bench.log, 0, 500, ReadBound::LogEnd);
+        assert_eq!(read.len() as i64, 60 - (bases[3] - bases[2]));
+        bench.restart_cleanly();
+    }
+}
+
+#[test]
+fn a_copy_whose_checkpoints_are_ahead_of_its_segments_is_readable() {
+    let (mut bench, _) = written();
+    bench.log.flush().unwrap();
+
+    restart_alone(
+        &mut bench,
+        Checkpointed {
+            high_watermark: 70,
+            ..synced_to(69)
+        },
+    );
+
+    bench.append(99, &["next"]);
+    assert_eq!(read_from(&bench.log, 0, 500, ReadBound::LogEnd).len(), 61);
+}
+
+#[test]
+fn a_transaction_whose_marker_is_dropped_is_aborted() {
+    for kind in [EndTxn::Abort, EndTxn::Commit] {
+        let mut bench = Bench::new(LogConfig::default());
+        data(&bench, 7, 0, 0, &["first"], true).unwrap();
+        end(&bench, 7, 1, kind);
+        data(&bench, 7, 1, 0, &["second"], true).unwrap();
+        end(&bench, 7, 2, EndTxn::Commit);
+        zero_batch(&bench, 0, 1);
+
+        restart_alone(&mut bench, Checkpointed::NOTHING);
+
+        assert_eq!(aborted(&bench.log), [0]);
+        data(&bench, 7, 2, 0, &["third"], true).unwrap();
+        end(&bench, 7, 3, EndTxn::Commit);
+        assert_eq!(aborted(&bench.log), [0]);
+    }
+}
+
+#[test]
+fn a_torn_tail_aborts_a_transaction_only_if_it_was_acknowledged() {
+    for (high_watermark, last_stable_offset) in [(1, 0), (2, 2)] {
+        let mut bench = Bench::new(LogConfig::default());
+        data(&bench, 7, 0, 0, &["open"], true).unwrap();
+        bench.append(0, &["torn"]);
+        mutate(&bench, 0, |bytes| bytes.truncate(bytes.len() - 1));
+
+        restart_alone(
+            &mut bench,
+            Checkpointed {
+                high_watermark,
+                ..Checkpointed::NOTHING
+            },
+        );
+
+        bench.log.raise_high_watermark(bench.log.log_end_offset());
+        assert_eq!(bench.log.last_stable_offset(), last_stable_offset);
+    }
+}

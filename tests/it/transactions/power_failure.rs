@@ -1,0 +1,163 @@
+//! Tests of a single node that has lost unsynced writes. It must serve without an operator, and must not expose aborted records.
+
+use std::fs;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
+
+use ottla_broker::Environment;
+use ottla_storage::disk::{DiskOp, Faults};
+
+use super::*;
+
+const SEGMENT: &str = "ledger-0/00000000000000000000.log";
+const STATE_SEGMENT: &str = "__transaction_state-0/00000000000000000000.log";
+
+fn start_node() -> Node {
+    start(&[("transaction.state.log.num.partitions", "1")])
+}
+
+/// Restarts the node as if no log had been synced, and no checkpoint had been written.
+fn lose_power(node: &mut Node, lose_writes: impl FnOnce(&Path)) {
+    node.restart_after(|data| {
+        for name in [
+            ".kafka_cleanshutdown",
+            "recovery-point-offset-checkpoint",
+            "replication-offset-checkpoint",
+        ] {
+            fs::remove_file(data.join(name)).unwrap();
+        }
+        lose_writes(data);
+    });
+}
+
+fn commit(producer: &mut Producer, value: &str) {
+    producer.send(&[value]).expect("is taken");
+    producer.end(true).expect("commits");
+}
+
+#[test]
+fn each_unsynced_file_may_be_lost() {
+    let damages: [fn(&Path); 4] = [
+        |file| fs::remove_file(file).unwrap(),
+        |file| fs::write(file, "").unwrap(),
+        |file| fs::write(file, vec![0; fs::read(file).unwrap().len()]).unwrap(),
+        |file| {
+            let mut bytes = fs::read(file).unwrap();
+            let len = bytes.len();
+            bytes[len / 3..len / 2].fill(0);
+            fs::write(file, bytes).unwrap();
+        },
+    ];
+    let mut original = start_node();
+    let mut producer = Producer::begin(&original, "old", 60_000);
+    producer.send(&["aborted"]).expect("is taken");
+    producer.end(false).expect("aborts");
+    commit(&mut producer, "old");
+    original.close();
+
+    for suffix in [
+        ".log",
+        "index",
+        ".snapshot",
+        "leader-epoch-checkpoint",
+        "partition.metadata",
+    ] {
+        for damage in damages {
+            let mut node = original.copy(&[], Environment::default());
+            lose_power(&mut node, |data| {
+                let dirs =
+                    ["ledger-0", "__transaction_state-0"].map(|name| fs::read_dir(data.join(name)).unwrap());
+                let files = dirs.into_iter().flatten().map(|entry| entry.unwrap().path());
+                files
+                    .filter(|file| file.to_string_lossy().ends_with(suffix))
+                    .for_each(|file| damage(&file));
+            });
+
+            commit(&mut Producer::begin(&node, "new", 60_000), "new");
+
+            let values = committed(&node);
+            assert!(
+                values == ["old", "new"] || values == ["new"],
+                "{suffix}: {values:?}"
+            );
+        }
+    }
+}
+
+#[test]
+fn a_lost_abort_marker_is_written_again() {
+    let mut node = start_node();
+    let mut producer = Producer::begin(&node, "tx", 60_000);
+    producer.send(&["aborted"]).expect("is taken");
+    producer.end(false).expect("aborts");
+
+    lose_power(&mut node, |data| forget_last_batch(&data.join(SEGMENT)));
+
+    producer.client = node.client();
+    commit(&mut producer, "kept");
+    assert_eq!(committed(&node), ["kept"]);
+}
+
+#[test]
+fn a_transaction_that_its_coordinator_has_lost_is_aborted() {
+    let mut node = start_node();
+    let mut lost = Producer::begin(&node, "lost", 60_000);
+    let mut open = Producer::begin(&node, "open", 60_000);
+    open.send(&["kept"]).expect("is taken");
+    lost.send(&["never committed"]).expect("is taken");
+
+    lose_power(&mut node, |data| forget_last_batch(&data.join(STATE_SEGMENT)));
+
+    open.client = node.client();
+    commit(&mut open, "continued");
+    assert_eq!(committed(&node), ["kept", "continued"]);
+}
+
+#[test]
+fn producer_epochs_that_the_coordinator_has_lost_are_not_used_again() {
+    let mut node = start_node();
+    let mut producer = Producer::begin(&node, "tx", 60_000);
+    producer.send(&["a"]).expect("is taken");
+    let outdated = fs::read(node.data().join(STATE_SEGMENT)).unwrap();
+    commit(&mut producer, "b");
+    commit(&mut producer, "c");
+    commit(&mut producer, "d");
+    producer.send(&["never committed"]).expect("is taken");
+
+    lose_power(&mut node, |data| {
+        fs::write(data.join(STATE_SEGMENT), outdated).unwrap()
+    });
+
+    commit(&mut Producer::begin(&node, "tx", 60_000), "e");
+    assert_eq!(committed(&node), ["a", "b", "c", "d", "e"]);
+}
+
+/// Records whether the segment of the topic has unsynced writes.
+#[derive(Default)]
+struct UnsyncedWrites(AtomicBool);
+
+impl Faults for UnsyncedWrites {
+    fn before(&self, op: DiskOp, path: &Path) -> std::io::Result<()> {
+        if path.ends_with(SEGMENT) && matches!(op, DiskOp::Write | DiskOp::Sync) {
+            self.0.store(op == DiskOp::Write, Ordering::SeqCst);
+        }
+        Ok(())
+    }
+}
+
+#[test]
+fn the_only_replica_syncs_an_abort_marker_but_no_commit_marker() {
+    let mut node = start_node();
+    let unsynced = Arc::new(UnsyncedWrites::default());
+    node.restart_in(Environment {
+        faults: Some(unsynced.clone()),
+        ..Environment::default()
+    });
+    let mut producer = Producer::begin(&node, "tx", 60_000);
+
+    for is_commit in [true, false] {
+        producer.send(&["a"]).expect("is taken");
+        producer.end(is_commit).expect("ends");
+        assert_eq!(unsynced.0.load(Ordering::SeqCst), is_commit);
+    }
+}
