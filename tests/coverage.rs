@@ -1,4 +1,4 @@
-//! Compares `docs/using/compatibility.md` with the API table, and the tests named in `docs/developing/traps.md` with the existing tests.
+//! Compares `docs/using/compatibility.md` with the API table, and the tests named in tables of the documentation with the existing tests.
 //!
 //! `OTTLA_WRITE_DOCS=1 cargo test -p ottla --test coverage` updates the API table in `docs/using/compatibility.md`.
 
@@ -33,9 +33,18 @@ fn compatibility_page_matches_the_api_table() {
     }
 }
 
-/// Every test that is named in `docs/developing/traps.md` must exist.
 #[test]
 fn every_trap_has_the_tests_that_the_table_names() {
+    assert_tests_exist("docs/developing/traps.md");
+}
+
+#[test]
+fn every_wait_has_the_tests_that_the_table_names() {
+    assert_tests_exist("docs/operating/waits.md");
+}
+
+/// Every test that is named in the last column of the table on this page must exist.
+fn assert_tests_exist(page: &str) {
     let root = Path::new(env!("CARGO_MANIFEST_DIR"));
     let mut sources = String::new();
     for folder in [
@@ -43,12 +52,13 @@ fn every_trap_has_the_tests_that_the_table_names() {
         "tests",
         "compat/clients",
         "compat/cluster",
+        "compat/operations",
         "compat/protocol",
+        "compat/tiered",
     ] {
         read_all(&root.join(folder), &mut sources);
     }
-    let table =
-        fs::read_to_string(root.join("docs/developing/traps.md")).expect("docs/developing/traps.md exists");
+    let table = fs::read_to_string(root.join(page)).expect("the page exists");
     let rows: Vec<&str> = table
         .lines()
         .filter(|line| line.starts_with("| "))
@@ -69,10 +79,7 @@ fn every_trap_has_the_tests_that_the_table_names() {
                 format!("def {}(", test.rsplit("::").next().unwrap_or_default()),
             ];
             let is_there = forms.iter().any(|form| sources.contains(form));
-            assert!(
-                is_there,
-                "docs/developing/traps.md names a test that is not there: {test}"
-            );
+            assert!(is_there, "{page} names a test that is not there: {test}");
             named += 1;
         }
         assert!(named > 0, "no test in {row}");
