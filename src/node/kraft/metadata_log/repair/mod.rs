@@ -102,23 +102,30 @@ impl RepairPlan {
         let earlier = stored_lost_end(&dir).map(|end| at_most(end.epoch, end.end_offset));
         let snapshots = scan.damaged_snapshots.iter().map(|(id, _)| id.position());
         let certain_end = [before_log, earlier].into_iter().flatten().chain(snapshots).max();
-        // A backup of a running node can have copied `synced-offset` after the log. Damage rarely ends a file with a whole batch.
-        let synced = synced.filter(|_| !scan.ends_with_whole_batch());
-        let lost_end = certain_end
-            .max(synced)
-            .max(after_run)
-            .filter(|end| *end > scan.end());
 
         let mut plan = Self {
             dir,
             scan,
             quorum_state,
-            lost_end,
+            lost_end: None,
         };
-        if certain_end <= Some(plan.scan.end()) && plan.has_lost_no_change(config, synced) {
-            plan.lost_end = None;
+        let end = plan.scan.end();
+        let synced = synced.filter(|_| !plan.may_be_backup(config));
+        if certain_end > Some(end) || !plan.has_lost_no_change(config, synced) {
+            plan.lost_end = certain_end.max(synced).max(after_run).filter(|lost| *lost > end);
         }
         Ok(Some(plan))
+    }
+
+    /// Returns whether `synced-offset` can be ignored, because a backup of a running node may have copied it after the log. Damage
+    /// rarely ends a file with a whole batch.
+    fn may_be_backup(&self, config: &BrokerConfig) -> bool {
+        // A voter that lacks a committed change could elect a leader without it.
+        let shares_quorum = config.is_controller && self.has_other_voters(config);
+        let committed = positions::read(&self.dir, COMMITTED);
+        let has_committed_changes = committed.is_some_and(|committed| committed <= self.scan.end());
+
+        self.scan.ends_with_whole_batch() && (has_committed_changes || !shares_quorum)
     }
 
     /// Returns whether this is the only voter, and its intact records include all changes that it is known to have committed. The

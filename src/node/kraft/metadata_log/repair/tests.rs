@@ -266,9 +266,13 @@ fn only_unsynced_records_count_as_a_torn_tail() {
 #[test]
 fn a_copy_of_a_running_controller_has_lost_nothing() {
     let (last, positions) = batches().pop().unwrap();
-    for voters in [ONE_VOTER, THREE_VOTERS] {
+    let copied_end = LogPosition {
+        end_offset: last.base_offset,
+        ..END
+    };
+    for (voters, committed) in [(ONE_VOTER, END), (THREE_VOTERS, copied_end)] {
         let controller = Controller::new(voters);
-        positions::overwrite(&log_dir(&controller.config), COMMITTED, END).unwrap();
+        positions::overwrite(&log_dir(&controller.config), COMMITTED, committed).unwrap();
         fs::write(controller.path(LOG), &golden(LOG)[..positions.start]).unwrap();
 
         let log = controller.start().unwrap();
@@ -278,6 +282,16 @@ fn a_copy_of_a_running_controller_has_lost_nothing() {
             (last.base_offset, None)
         );
     }
+}
+
+#[test]
+fn a_voter_that_lacks_a_committed_batch_has_lost_records() {
+    let (_, positions) = batches().pop().unwrap();
+    let controller = Controller::new(THREE_VOTERS);
+    positions::overwrite(&log_dir(&controller.config), COMMITTED, END).unwrap();
+    fs::write(controller.path(LOG), &golden(LOG)[..positions.start]).unwrap();
+
+    assert_eq!(controller.start().unwrap().lost_end(), Some(END));
 }
 
 #[test]
