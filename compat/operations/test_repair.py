@@ -261,8 +261,8 @@ def test_last_leader_has_lost_its_tail(ctx):
 
 @pytest.mark.parametrize("controller", [pytest.param("ottla", marks=pytest.mark.ci), "kafka"])
 def test_killed_process_stays_eligible(ctx, controller):
-    """A broker whose page cache has survived is elected at once, although the other broker is stopped and was the last leader. Requires ext4,
-    XFS or Linux 6.8."""
+    """A broker whose page cache has survived is elected at once, although the other broker is stopped and was the last leader. Requires ext4
+    or XFS."""
     cluster = Cluster(ctx, 2, settings={RECOVERY_TIMEOUT: 600_000}, start=False)
     cluster[101].kind = controller
     cluster.start()

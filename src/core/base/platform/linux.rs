@@ -11,6 +11,7 @@ use nix::fcntl::{FallocateFlags, PosixFadviseAdvice, fallocate, posix_fadvise};
 use nix::libc;
 use nix::sys::sendfile::sendfile64;
 use nix::sys::socket::MsgFlags;
+use nix::sys::statfs::{EXT4_SUPER_MAGIC, FsType, TMPFS_MAGIC, fstatfs};
 use socket2::{Domain, Protocol, Socket, Type};
 
 /// Whether the portable replacements of this module are selected.
@@ -21,6 +22,11 @@ pub const SEND_FLAGS: MsgFlags = MsgFlags::MSG_NOSIGNAL.union(MsgFlags::MSG_DONT
 pub const SEND_MORE: MsgFlags = MsgFlags::from_bits_retain(libc::MSG_MORE);
 /// Flag of `open` for reads that bypass the page cache.
 pub const OPEN_DIRECT: i32 = libc::O_DIRECT;
+
+/// nix does not define this type for musl.
+const XFS_SUPER_MAGIC: FsType = FsType(0x5846_5342);
+/// File systems that cannot return to a snapshot while they are mounted. ZFS and Btrfs can, and keep their mount id and inodes.
+const WITHOUT_ROLLBACK: [FsType; 3] = [EXT4_SUPER_MAGIC, XFS_SUPER_MAGIC, TMPFS_MAGIC];
 
 /// Returns the number of the core on which this thread runs. It needs no system call.
 #[inline]
@@ -91,18 +97,22 @@ pub fn sync_file_system(dir: &File) -> io::Result<()> {
 /// Returns a text that changes whenever the file system of `file` may have lost unsynced writes: with each boot, and each time that
 /// it is mounted. Returns `None` if the kernel cannot show that. Blocks.
 pub fn page_cache_id(file: &File) -> Option<String> {
+    if !WITHOUT_ROLLBACK.contains(&fstatfs(file).ok()?.filesystem_type()) {
+        return None;
+    }
+
+    let device = file.metadata().ok()?.dev();
     let boot_id = fs::read_to_string("/proc/sys/kernel/random/boot_id").ok()?;
-    let mount = match superblock_id(file) {
+    let mount = match superblock_id(device) {
         Some(id) => format!("superblock-{id}"),
         None => format!("mount-{}", unique_mount_id(file)?),
     };
-    Some(format!("{}/{mount}", boot_id.trim()))
+    Some(format!("{}/{device}/{mount}", boot_id.trim()))
 }
 
 /// Returns the inode number of the directory that ext4 and XFS have in sysfs while they are mounted. The numbers increase until the
 /// next boot. Unlike a mount id, this one is the same in each container.
-fn superblock_id(file: &File) -> Option<u64> {
-    let device = file.metadata().ok()?.dev();
+fn superblock_id(device: u64) -> Option<u64> {
     let link = format!("/sys/dev/block/{}:{}", libc::major(device), libc::minor(device));
     let device_dir = fs::canonicalize(link).ok()?;
     let name = device_dir.file_name()?;

@@ -51,6 +51,12 @@ replace! {
         Ok(())
     }
 
+    fn fstatfs64(fd: Fd, result: *mut libc::statfs64) -> i32 {
+        result.write(zeroed());
+        (*result).f_type = libc::EXT4_SUPER_MAGIC;
+        status(fd, "").map(drop)
+    }
+
     fn access(path: *const c_char, mode: i32) -> i32 {
         status(AT_FDCWD, text(path)).map(drop)
     }
