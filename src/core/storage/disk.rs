@@ -11,7 +11,7 @@ use std::fs::{self, File, OpenOptions};
 use std::io::{self, IoSlice};
 use std::path::{Path, PathBuf};
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::sync::{Arc, OnceLock};
+use std::sync::{Arc, OnceLock, Weak};
 
 use arc_swap::{ArcSwap, ArcSwapOption};
 use nix::errno::Errno;
@@ -70,6 +70,8 @@ pub struct Disk {
     pub(crate) log_changes: LogChanges,
     pub(crate) quarantined: ArcSwap<Vec<QuarantinedFile>>,
     pub(crate) run_recorder: ArcSwapOption<RunRecorder>,
+    /// The `.lock` file, from the time at which the directory is opened.
+    pub(crate) lock_file: OnceLock<Weak<File>>,
 }
 
 type Hook = Box<dyn Fn() + Send + Sync>;
@@ -86,6 +88,7 @@ impl Disk {
             log_changes: LogChanges::default(),
             quarantined: ArcSwap::default(),
             run_recorder: ArcSwapOption::empty(),
+            lock_file: OnceLock::new(),
         }
     }
 
@@ -360,6 +363,7 @@ impl Disk {
     /// Takes the directory offline: all later changes are rejected.
     pub fn go_offline(&self, cause: &StorageError) {
         if !self.offline.swap(true, Ordering::AcqRel) {
+            self.revoke_last_run();
             tracing::error!(log_dir = %self.root.display(), %cause, "log directory failed and is offline");
             if let Some(callback) = self.on_offline.get() {
                 callback();
@@ -395,9 +399,6 @@ impl Disk {
             || is_exhausted;
         if !is_harmless || is_dead {
             self.go_offline(&error);
-            if let Some(recorder) = self.run_recorder.swap(None) {
-                recorder.revoke();
-            }
         }
         error
     }

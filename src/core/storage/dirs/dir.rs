@@ -43,6 +43,7 @@ impl LogDir {
     pub(super) fn open(disk: Arc<Disk>, is_needed: bool) -> Result<Self> {
         disk.create_dir(disk.root())?;
         let lock = DirLock::acquire(&disk)?;
+        disk.lock_file.get_or_init(|| Arc::downgrade(lock.file()));
         let meta = MetaProperties::read_or_complete(&disk)?;
         let clean_shutdown = clean_shutdown::read(disk.root())?;
         Ok(Self {

@@ -12,12 +12,13 @@ use std::fs::File;
 use std::io::Read;
 use std::os::unix::fs::{FileExt, MetadataExt};
 use std::path::Path;
-use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::{Arc, Weak};
 
 use ottla_base::platform;
 
 use super::{LogDir, LogDirs, meta_properties};
+use crate::disk::Disk;
 use crate::log::Log;
 
 /// Topic id and partition.
@@ -89,10 +90,15 @@ impl RunRecorder {
             len: len.into(),
         })
     }
+}
 
-    /// Removes the proof, because the page cache may have dropped writes.
-    pub fn revoke(&self) {
-        drop(self.lock.set_len(0));
+impl Disk {
+    /// Removes the proof of this process or of the previous one, because the page cache may have dropped writes.
+    pub(crate) fn revoke_last_run(&self) {
+        self.run_recorder.store(None);
+        if let Some(lock) = self.lock_file.get().and_then(Weak::upgrade) {
+            drop(lock.set_len(0));
+        }
     }
 }
 
@@ -118,7 +124,8 @@ impl LogDir {
         if self.was_clean_shutdown() {
             return Some(self.broker_epoch());
         }
-        self.last_run.as_ref().map(|run| run.broker_epoch)
+        let run = self.last_run.as_ref().filter(|_| !self.is_offline());
+        run.map(|run| run.broker_epoch)
     }
 }
 
@@ -144,6 +151,11 @@ impl LogDirs {
                 .lock_file()
                 .and_then(|lock| RunRecorder::start(lock, dir.path(), broker_epoch, &logs));
             dir.disk().run_recorder.store(recorder.map(Arc::new));
+
+            // The directory may have failed while the file was written.
+            if dir.is_offline() {
+                dir.disk().revoke_last_run();
+            }
         }
     }
 }

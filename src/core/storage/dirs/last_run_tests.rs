@@ -92,3 +92,16 @@ fn a_failed_sync_revokes_the_proof() {
 
     assert_eq!(previous_epoch(&node), None);
 }
+
+#[test]
+fn a_failure_before_the_registration_revokes_the_proof() {
+    let node = Node::new(1);
+    drop(run(&node));
+
+    let dirs = node.start();
+    let cause = crate::StorageError::Directory("a write has failed".to_owned());
+    dirs.dirs()[0].disk().go_offline(&cause);
+    drop(dirs);
+
+    assert_eq!(previous_epoch(&node), None);
+}
