@@ -24,6 +24,11 @@ impl Log {
     /// Removes all records from `offset` on, also for concurrent readers. Batches are removed as a whole, so the log
     /// may end before `offset`; the leader sends the rest again.
     pub fn truncate_to(&self, offset: i64) -> Result<()> {
+        self.keep_and_truncate(offset, || self.keep_committed_records(offset))
+    }
+
+    /// Like [`Log::truncate_to`]. `keep` adds the removed batches to the quarantine. If it fails, no batch is removed.
+    pub(super) fn keep_and_truncate(&self, offset: i64, keep: impl FnOnce() -> Result<()>) -> Result<()> {
         if offset < self.log_end_offset() {
             self.replace_missing_files()?;
             // Retention may remove the segment during the check.
@@ -35,7 +40,7 @@ impl Log {
                 StorageError::is_not_found,
             )?;
         }
-        self.keep_committed_records(offset)?;
+        keep()?;
         let _no_flush = self.flushing.lock();
         let mut writer = self.lock_writer();
         if offset >= self.log_end_offset() {

@@ -7,7 +7,8 @@ use super::Log;
 use crate::batch::ValidBatch;
 use crate::batch::control::{EndTxn, end_txn_marker};
 use crate::batch_iter::DamagedRange;
-use crate::{AppendError, AppendOrigin};
+use crate::quarantine::Reason;
+use crate::{AppendError, AppendOrigin, StorageError};
 
 impl Log {
     /// Returns whether the record at `offset` is from before the last start, and was not known to be synced at that time.
@@ -38,15 +39,13 @@ impl Log {
         let is_hole = |range: &&DamagedRange| {
             range.position < range.end || range.first_undecided_offset < range.first_offset
         };
-        let hole = dropped.iter().find(is_hole).map(|hole| hole.first_offset);
-        if let Some(offset) = hole {
-            self.truncate_to(offset)?;
+        let hole = dropped.iter().find(is_hole);
+        if let Some(hole) = hole {
+            self.keep_and_truncate(hole.first_offset, || self.keep_from(hole))?;
         }
 
-        for gap in dropped
-            .iter()
-            .filter(|gap| gap.first_offset < hole.unwrap_or(end_offset))
-        {
+        let lost_from = hole.map_or(end_offset, |hole| hole.first_offset);
+        for gap in dropped.iter().filter(|gap| gap.first_offset < lost_from) {
             self.report_dropped(gap.first_offset, gap.next_offset);
             let _writer = self.lock_writer();
             let mut remaining = self.damaged_ranges().to_vec();
@@ -54,13 +53,30 @@ impl Log {
             self.set_damaged_ranges(remaining);
         }
 
-        let lost_from = hole.unwrap_or(end_offset);
         let lost_end = end_offset.max(high_watermark);
         if lost_from < lost_end {
             self.report_dropped(lost_from, lost_end);
             self.abort_open_transactions(now_ms)?;
         }
         Ok(())
+    }
+
+    /// Adds the bytes from `hole` on to the quarantine. Fails on a full disk, because the intact batches have no other copy.
+    fn keep_from(&self, hole: &DamagedRange) -> Result<(), StorageError> {
+        let segments = self.segments();
+        let (kept, removed) =
+            segments.split_at(segments.partition_point(|segment| segment.base_offset() <= hole.first_offset));
+        let Some(cut) = kept.last() else { return Ok(()) };
+
+        // If invalid bytes follow the last batch of a segment, the truncation starts in the next one.
+        let position = if cut.base_offset() == hole.segment_base {
+            hole.position
+        } else {
+            0
+        };
+        let removed = removed.iter().map(|segment| segment.log().path()).collect();
+        self.quarantine()
+            .keep_or_fail(Reason::Truncation, &cut.log().path(), position, removed)
     }
 
     fn report_dropped(&self, first_offset: i64, next_offset: i64) {

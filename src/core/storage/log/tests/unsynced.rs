@@ -60,6 +60,31 @@ fn the_log_is_truncated_at_a_hole_and_the_quarantine_keeps_the_rest() {
     );
 }
 
+/// A disk that has room only for small files.
+struct AlmostFull;
+
+impl crate::disk::Faults for AlmostFull {
+    fn before(&self, _: crate::disk::DiskOp, _: &Path) -> std::io::Result<()> {
+        Ok(())
+    }
+
+    fn free_and_total_bytes(&self) -> Option<(u64, u64)> {
+        Some((0, 1 << 30))
+    }
+}
+
+#[test]
+fn the_log_is_not_truncated_without_a_copy() {
+    let (bench, bases) = written();
+    zero_batch(&bench, bases[2], 1);
+    let disk = crate::disk::Disk::with_faults(bench.dir.path(), Arc::new(AlmostFull));
+    let log = try_open(disk, &bench.config, synced_to(bases[2])).unwrap();
+
+    assert!(log.drop_unsynced_damage(0, 1000).is_err());
+
+    assert_eq!((log.log_end_offset(), log.damaged_ranges().len()), (60, 1));
+}
+
 #[test]
 fn synced_records_are_not_dropped() {
     // With `flush.messages=1`, the high watermark covers only synced records.
