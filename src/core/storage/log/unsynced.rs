@@ -3,12 +3,16 @@
 //! The only replica of a partition cannot fetch these records, and their durability was not promised. It truncates at the first
 //! hole, as Apache Kafka does. Unlike a log with holes, a prefix is a state that the partition and its coordinators once had.
 
+use std::os::unix::fs::FileExt;
+
 use super::Log;
 use crate::batch::ValidBatch;
 use crate::batch::control::{EndTxn, end_txn_marker};
 use crate::batch_iter::DamagedRange;
 use crate::quarantine::Reason;
 use crate::{AppendError, AppendOrigin, StorageError};
+
+const READ_CHUNK_BYTES: usize = 64 << 10;
 
 impl Log {
     /// Returns whether the record at `offset` is from before the last start, and was not known to be synced at that time.
@@ -19,6 +23,7 @@ impl Log {
     /// Removes the damage that a power failure can have caused. The quarantine keeps the truncated batches. `high_watermark` is
     /// the checkpointed one. Called for the only replica of a partition, after an unclean shutdown. Blocks.
     pub(crate) fn drop_unsynced_damage(&self, high_watermark: i64, now_ms: i64) -> Result<(), AppendError> {
+        let start_offset = self.local_start_offset();
         let end_offset = self.log_end_offset();
         let missing_start = self.missing_start();
         let is_unsynced = |range: &&DamagedRange| {
@@ -26,7 +31,11 @@ impl Log {
             let is_missing_start = missing_start
                 .as_ref()
                 .is_some_and(|start| start.end == range.next_offset);
-            self.was_unsynced(range.first_offset) && !is_missing_start
+            let is_deleted = range.first_offset < start_offset && range.next_offset <= start_offset;
+            self.was_unsynced(range.first_offset)
+                && !is_missing_start
+                && !is_deleted
+                && self.is_readable(range)
         };
         let dropped: Vec<_> = self
             .damaged_ranges()
@@ -59,6 +68,28 @@ impl Log {
             self.abort_open_transactions(now_ms)?;
         }
         Ok(())
+    }
+
+    /// Returns whether the disk returns the bytes of `range`. A read error is not a lost write, and may be temporary.
+    fn is_readable(&self, range: &DamagedRange) -> bool {
+        let segments = self.segments();
+        let Some(segment) = segments
+            .iter()
+            .find(|segment| segment.base_offset() == range.segment_base)
+        else {
+            return false;
+        };
+
+        let mut chunk = vec![0; READ_CHUNK_BYTES];
+        (range.position..range.end)
+            .step_by(READ_CHUNK_BYTES)
+            .all(|position| {
+                let len = usize::try_from(range.end - position).unwrap_or(usize::MAX);
+                chunk.truncate(len);
+                segment
+                    .open_log()
+                    .is_ok_and(|file| file.read_exact_at(&mut chunk, position).is_ok())
+            })
     }
 
     /// Adds the bytes from `hole` on to the quarantine. Fails on a full disk, because the intact batches have no other copy.

@@ -86,6 +86,21 @@ fn the_log_is_not_truncated_without_a_copy() {
 }
 
 #[test]
+fn a_hole_below_the_log_start_offset_truncates_nothing() {
+    let (mut bench, _) = written();
+    zero_batch(&bench, 0, 1);
+    bench.restart(Checkpointed::NOTHING);
+    bench
+        .log
+        .local_start
+        .store(4, std::sync::atomic::Ordering::Release);
+
+    bench.log.drop_unsynced_damage(0, 1000).unwrap();
+
+    assert_eq!(bench.log.log_end_offset(), 60);
+}
+
+#[test]
 fn synced_records_are_not_dropped() {
     // With `flush.messages=1`, the high watermark covers only synced records.
     for (flush_messages, recovery_point) in [(i64::MAX, 4), (1, 0)] {
