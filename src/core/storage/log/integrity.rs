@@ -312,6 +312,7 @@ impl Log {
     /// Publishes the damaged ranges, and requests their repair. Requires the lock of the log.
     pub(super) fn set_damaged_ranges(&self, damaged_ranges: Vec<DamagedRange>) {
         if **self.damaged_ranges.load() != damaged_ranges {
+            self.forget_repaired_damage();
             self.damaged_ranges.store(Arc::new(damaged_ranges));
             self.disk().log_changes.increment_revision();
             self.try_mark_damaged_segments();

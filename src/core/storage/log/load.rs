@@ -220,6 +220,7 @@ impl UnrecoveredLog {
             log.rebuild_epochs()?;
         }
         log.record_gaps_between_segments(missing);
+        log.record_damage_at_start();
         if !log.damaged_ranges().is_empty() || !marked.is_empty() {
             log.try_mark_damaged_segments();
         }
@@ -428,6 +429,7 @@ impl UnrecoveredLog {
             uncompared_gaps: Mutex::default(),
             has_lost_its_end: end_offset < known.recovery_point,
             unsynced_at_start,
+            damage_at_start: Mutex::default(),
             checked_dir_time: Mutex::default(),
             run_entry: AtomicU64::new(0),
             loaded_end: AtomicI64::new(end_offset),

@@ -101,6 +101,8 @@ pub struct Log {
     has_lost_its_end: bool,
     /// See [`Log::was_unsynced`].
     unsynced_at_start: Range<i64>,
+    /// The readable damaged ranges that recovery has found in `unsynced_at_start`.
+    damage_at_start: Mutex<Vec<DamagedRange>>,
     /// Modification time of the directory at the last search for missing files.
     checked_dir_time: Mutex<Option<SystemTime>>,
     /// Position at which [`Log::record_end`] writes, or 0 if it has none yet.

@@ -15,9 +15,27 @@ use crate::{AppendError, AppendOrigin, StorageError};
 const READ_CHUNK_BYTES: usize = 64 << 10;
 
 impl Log {
-    /// Returns whether the record at `offset` is from before the last start, and was not known to be synced at that time.
+    /// Returns whether recovery has found the record at `offset` damaged, and it was not known to be synced at that time.
     pub fn was_unsynced(&self, offset: i64) -> bool {
-        self.unsynced_at_start.contains(&offset)
+        let contains = |range: &DamagedRange| (range.first_offset..range.next_offset).contains(&offset);
+        self.unsynced_at_start.contains(&offset) && self.damage_at_start.lock().iter().any(contains)
+    }
+
+    /// Records the damage that a power failure can have caused. Called at the end of recovery. Blocks.
+    pub(super) fn record_damage_at_start(&self) {
+        let mut found = self.damaged_ranges().to_vec();
+        found.retain(|range| range.next_offset >= self.unsynced_at_start.start && self.is_readable(range));
+        *self.damage_at_start.lock() = found;
+    }
+
+    /// Forgets the recorded damage that is repaired or removed, so that later damage at the same offsets is not dropped.
+    pub(super) fn forget_repaired_damage(&self) {
+        let current = self.damaged_ranges.load();
+        self.damage_at_start.lock().retain(|found| {
+            current.iter().any(|range| {
+                range.first_offset <= found.next_offset && found.first_offset <= range.next_offset
+            })
+        });
     }
 
     /// Removes the damage that a power failure can have caused. The quarantine keeps the truncated batches. `high_watermark` is
@@ -32,17 +50,10 @@ impl Log {
                 .as_ref()
                 .is_some_and(|start| start.end == range.next_offset);
             let is_deleted = range.first_offset < start_offset && range.next_offset <= start_offset;
-            self.was_unsynced(range.first_offset)
-                && !is_missing_start
-                && !is_deleted
-                && self.is_readable(range)
+            self.unsynced_at_start.contains(&range.first_offset) && !is_missing_start && !is_deleted
         };
-        let dropped: Vec<_> = self
-            .damaged_ranges()
-            .iter()
-            .filter(is_unsynced)
-            .copied()
-            .collect();
+        let found = self.damage_at_start.lock().clone();
+        let dropped: Vec<_> = found.iter().filter(is_unsynced).copied().collect();
 
         // Apache Kafka keeps the segments after one that only ends early. That is safe unless the gap may have had a marker.
         let is_hole = |range: &&DamagedRange| {

@@ -101,6 +101,24 @@ fn a_hole_below_the_log_start_offset_truncates_nothing() {
 }
 
 #[test]
+fn only_the_damage_that_recovery_has_found_counts_as_unsynced() {
+    let (mut bench, _) = written();
+    zero_batch(&bench, 0, 1);
+    bench.restart(Checkpointed::NOTHING);
+    assert_eq!(
+        [0, 2, 4].map(|offset| bench.log.was_unsynced(offset)),
+        [false, true, false]
+    );
+
+    // The range is repaired, and then damaged again.
+    let damaged = bench.log.damaged_ranges().to_vec();
+    bench.log.set_damaged_ranges(Vec::new());
+    bench.log.set_damaged_ranges(damaged);
+
+    assert!(!bench.log.was_unsynced(2));
+}
+
+#[test]
 fn synced_records_are_not_dropped() {
     // With `flush.messages=1`, the high watermark covers only synced records.
     for (flush_messages, recovery_point) in [(i64::MAX, 4), (1, 0)] {
