@@ -76,7 +76,8 @@ async fn reconcile(node: &Node) -> Result<(), ErrorCode> {
 
     let mut result = Ok(());
     for (partition, producer) in open {
-        let txn = known.get(&producer.producer_id).filter(|txn| {
+        let stored = known.get(&producer.producer_id);
+        let txn = stored.filter(|txn| {
             let indexes = txn.partitions.get(&*partition.topic);
             indexes.is_some_and(|indexes| indexes.contains(&partition.partition))
         });
@@ -84,7 +85,15 @@ async fn reconcile(node: &Node) -> Result<(), ErrorCode> {
             Some("Ongoing") => {}
             // The partition rejects the marker if it belongs to an earlier transaction.
             Some("PrepareCommit" | "PrepareAbort") => result = Err(ErrorCode::ConcurrentTransactions),
-            _ => abort(node, partition, producer).await?,
+            _ => {
+                // Otherwise, the producer could commit the rest of its transaction without these records.
+                if let Some(stored) = stored
+                    && stored.producer_epoch == producer.producer_epoch
+                {
+                    node.transactions.fence(&stored.transactional_id).await?;
+                }
+                abort(node, partition, producer).await?;
+            }
         }
     }
     result

@@ -114,6 +114,18 @@ fn a_transaction_that_its_coordinator_has_lost_is_aborted() {
 }
 
 #[test]
+fn the_producer_of_a_lost_transaction_is_fenced() {
+    let mut node = start_node();
+    let mut producer = Producer::begin(&node, "tx", 60_000);
+    producer.send(&["aborted"]).expect("is taken");
+
+    lose_power(&mut node, |data| forget_last_batch(&data.join(STATE_SEGMENT)));
+
+    producer.client = node.client();
+    assert!(producer.send(&["rest"]).is_err());
+}
+
+#[test]
 fn producer_epochs_that_the_coordinator_has_lost_are_not_used_again() {
     let mut node = start_node();
     let mut producer = Producer::begin(&node, "tx", 60_000);

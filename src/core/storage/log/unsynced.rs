@@ -76,7 +76,12 @@ impl Log {
         let lost_end = end_offset.max(high_watermark);
         if lost_from < lost_end {
             self.report_dropped(lost_from, lost_end);
-            self.abort_open_transactions(now_ms)?;
+
+            // If each batch is synced, a power failure removes no acknowledged one. The coordinator sends such a marker again.
+            let syncs_each_batch = self.config.load().flush_messages == 1;
+            if !syncs_each_batch || lost_from < high_watermark {
+                self.abort_open_transactions(now_ms)?;
+            }
         }
         Ok(())
     }

@@ -226,16 +226,22 @@ impl TransactionCoordinator {
                 "transaction coordinator has lost producer epochs; skipping them"
             );
 
-            // The next producer sets its own timeout.
-            let request = InitProducerId {
-                transactional_id: stored.transactional_id,
-                timeout_ms: 1,
-                ..InitProducerId::default()
-            };
             let is_used = |(id, epoch): (i64, i16)| id == stored.producer_id && epoch <= used_epoch;
-            while is_used(self.init_producer_id(request.clone()).await?) {}
+            while is_used(self.fence(&stored.transactional_id).await?) {}
         }
         Ok(())
+    }
+
+    /// Fences the producer of a transactional id, and returns the new producer id and epoch. If a transaction is open, it starts
+    /// the abort and fails with CONCURRENT_TRANSACTIONS.
+    pub async fn fence(&self, transactional_id: &str) -> Result<(i64, i16), ErrorCode> {
+        // The next producer sets its own timeout.
+        let request = InitProducerId {
+            transactional_id: transactional_id.to_owned(),
+            timeout_ms: 1,
+            ..InitProducerId::default()
+        };
+        self.init_producer_id(request).await
     }
 
     /// Returns the partition of `__transaction_state` that stores a transactional id.

@@ -214,3 +214,25 @@ fn a_torn_tail_aborts_a_transaction_only_if_it_was_acknowledged() {
         assert_eq!(bench.log.last_stable_offset(), last_stable_offset);
     }
 }
+
+#[test]
+fn a_hole_aborts_no_transaction_if_each_batch_is_synced() {
+    let mut bench = Bench::new(LogConfig::default());
+    data(&bench, 7, 0, 0, &["open"], true).unwrap();
+    for value in ["lost", "unacknowledged", "unacknowledged"] {
+        bench.append(0, &[value]);
+    }
+    zero_batch(&bench, 0, 1);
+    bench.config = Arc::new(LogConfig {
+        flush_messages: 1,
+        ..LogConfig::default()
+    });
+
+    restart_alone(&mut bench, Checkpointed::NOTHING);
+
+    bench.log.raise_high_watermark(bench.log.log_end_offset());
+    assert_eq!(
+        (bench.log.last_stable_offset(), bench.log.log_end_offset()),
+        (0, 1)
+    );
+}
