@@ -173,3 +173,35 @@ fn the_only_replica_syncs_an_abort_marker_but_no_commit_marker() {
         assert_eq!(unsynced.0.load(Ordering::SeqCst), is_commit);
     }
 }
+
+/// Records whether the log of the coordinator was synced.
+#[derive(Default)]
+struct StateSynced(AtomicBool);
+
+impl Faults for StateSynced {
+    fn before(&self, op: DiskOp, path: &Path) -> std::io::Result<()> {
+        if path.ends_with(STATE_SEGMENT) && op == DiskOp::Sync {
+            self.0.store(true, Ordering::SeqCst);
+        }
+        Ok(())
+    }
+}
+
+#[test]
+fn an_abort_without_an_epoch_bump_is_synced() {
+    let mut node = start_node();
+    let synced = Arc::new(StateSynced::default());
+    node.restart_in(Environment {
+        faults: Some(synced.clone()),
+        ..Environment::default()
+    });
+    let mut producer = Producer::begin(&node, "tx", 60_000);
+    producer.version = TxnProtocol::Before890;
+    producer.add().expect("is added");
+    producer.send(&["aborted"]).expect("is taken");
+    synced.0.store(false, Ordering::SeqCst);
+
+    producer.end(false).expect("aborts");
+
+    assert!(synced.0.load(Ordering::SeqCst));
+}

@@ -8,10 +8,11 @@ use kafka_protocol::messages::{EndTxnRequest, EndTxnResponse, ProducerId};
 use ottla_base::ErrorCode;
 use ottla_coordinator::transaction::command::EndTransaction;
 use ottla_coordinator::transaction::state::EPOCH_BUMP_VERSION;
+use ottla_coordinator_runtime::group_coordinator::internal_topics::TRANSACTION_STATE;
 
 use super::common::fenced_as;
 use crate::authorizer::{Operation, Resource};
-use crate::{Ctx, MaybeReady};
+use crate::{Ctx, MaybeReady, Node};
 
 /// First version that supports PRODUCER_FENCED.
 const KNOWS_FENCED: i16 = 2;
@@ -38,13 +39,33 @@ pub fn handle(ctx: &Ctx, request: EndTxnRequest) -> MaybeReady<EndTxnResponse> {
     };
     let node = ctx.node.clone();
     MaybeReady::later(async move {
-        match node.transactions.end_transaction(end).await {
+        match end_transaction(&node, end).await {
             Ok((producer_id, producer_epoch)) => EndTxnResponse::default()
                 .with_producer_id(ProducerId(producer_id))
                 .with_producer_epoch(producer_epoch),
             Err(error) => failed(fenced_as(error, version, KNOWS_FENCED)),
         }
     })
+}
+
+/// Syncs an abort without an epoch bump if the coordinator has no other replica. If a power failure removed that decision, the next
+/// commit of the producer would include the aborted records.
+async fn end_transaction(node: &Node, end: EndTransaction) -> Result<(i64, i16), ErrorCode> {
+    if end.committed || end.client_version >= EPOCH_BUMP_VERSION {
+        return node.transactions.end_transaction(end).await;
+    }
+
+    let index = node.transactions.partition_for(&end.transactional_id);
+    let producer = node.transactions.end_transaction(end).await?;
+
+    let partition = node
+        .replicas
+        .by_name(TRANSACTION_STATE, index)
+        .ok_or(ErrorCode::NotCoordinator)?;
+    let synced = partition.sync_if_only_replica().await;
+    synced
+        .map(|()| producer)
+        .map_err(|_| ErrorCode::CoordinatorNotAvailable)
 }
 
 fn failed(error: ErrorCode) -> EndTxnResponse {
