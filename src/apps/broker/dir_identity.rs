@@ -61,6 +61,8 @@ pub(super) fn load_partitions(node: &Node, image: &Image) -> Result<i64, BrokerE
     check_known_to_cluster(config, image, |ids| node.controller.has_deleted_any(ids))?;
     replicas.load(image)?;
     let dirs = replicas.log_dirs();
+    super::transaction_recovery::schedule(node, image);
+
     if let Some(partition) = incomplete_eligible_replica(dirs, image, config.node_id) {
         warn!(%partition, "log of an eligible replica is missing or too short; reporting an unclean shutdown");
         return Ok(-1);

@@ -8,43 +8,98 @@
 //!   for duplicates.
 
 use std::collections::{BTreeMap, HashMap};
+use std::sync::{Arc, Weak};
 use std::time::Duration;
 
 use ottla_api::Node;
 use ottla_base::{ErrorCode, TopicPartition};
 use ottla_coordinator_runtime::TxnMarker;
 use ottla_coordinator_runtime::group_coordinator::internal_topics::TRANSACTION_STATE;
+use ottla_metadata::Image;
 use ottla_storage::ProducerSummary;
 use ottla_storage::batch::control::EndTxn;
+use ottla_tasks::spawn_blocking;
 use tokio::time::{sleep, timeout};
 use tracing::warn;
 
 /// Maximum delay of the start. A coordinator cannot load a partition with damaged records.
 const WAIT_MAX: Duration = Duration::from_secs(10);
 const RETRY_INTERVAL: Duration = Duration::from_millis(10);
+const BACKGROUND_RETRY_INTERVAL: Duration = Duration::from_secs(1);
+/// Empty file in a log directory that exists until the reconciliation is complete, also across a clean shutdown.
+const PENDING_FILE: &str = ".ottla_unreconciled";
 
-/// Does nothing after a clean shutdown, or unless this node has all coordinators. Must run before the client ports are opened, so
-/// that no producer continues meanwhile.
-pub(super) async fn run(node: &Node) {
+type Producers = Vec<(TopicPartition, ProducerSummary)>;
+
+/// Records that a reconciliation is due, if the shutdown was unclean and this node has all coordinators. Blocks.
+pub(super) fn schedule(node: &Node, image: &Image) {
     let dirs = node.replicas.log_dirs().dirs();
-    if dirs.iter().all(|dir| dir.was_clean_shutdown()) || !has_all_coordinators(node) {
-        return;
-    }
-
-    let reconciled = async {
-        while reconcile(node).await.is_err() {
-            sleep(RETRY_INTERVAL).await;
-        }
-    };
-    if timeout(WAIT_MAX, reconciled).await.is_err() {
-        warn!(
-            "failed to compare the transactions with their coordinators; `ottla txn list --hanging` finds hanging ones"
-        );
+    if has_all_coordinators(node, image)
+        && dirs.iter().any(|dir| !dir.was_clean_shutdown())
+        && let Some(dir) = dirs.iter().find(|dir| !dir.is_offline())
+        && let Err(error) = dir.disk().create(&dir.path().join(PENDING_FILE))
+    {
+        warn!(%error, "failed to record that transactions must be compared with their coordinators");
     }
 }
 
-fn has_all_coordinators(node: &Node) -> bool {
-    let image = node.image.load();
+/// Does nothing unless a reconciliation is due. Must run before the client ports are opened, so that it finds the producers as
+/// recovery has left them.
+pub(super) async fn run(node: &Arc<Node>) {
+    let image = node.image.load_full();
+    if !has_all_coordinators(node, &image) {
+        return;
+    }
+    let checked = node.clone();
+    if !spawn_blocking(move || is_due(&checked)).await.unwrap_or(true) {
+        return;
+    }
+
+    let found = transactional_producers(node).await;
+    let reconciled = async {
+        while reconcile(node, &found).await.is_err() {
+            sleep(RETRY_INTERVAL).await;
+        }
+    };
+    if timeout(WAIT_MAX, reconciled).await.is_ok() {
+        return complete(node.clone()).await;
+    }
+
+    warn!("failed to compare the transactions with their coordinators; retrying in the background");
+    tokio::spawn(retry(Arc::downgrade(node), found));
+}
+
+async fn retry(node: Weak<Node>, found: Producers) {
+    loop {
+        sleep(BACKGROUND_RETRY_INTERVAL).await;
+        let Some(node) = node.upgrade() else { return };
+        if reconcile(&node, &found).await.is_ok() {
+            return complete(node).await;
+        }
+    }
+}
+
+/// Blocks.
+fn is_due(node: &Node) -> bool {
+    let dirs = node.replicas.log_dirs().dirs();
+    dirs.iter()
+        .any(|dir| !dir.was_clean_shutdown() || dir.path().join(PENDING_FILE).exists())
+}
+
+/// Removes [`PENDING_FILE`]. After a failure, the next start only repeats the reconciliation.
+async fn complete(node: Arc<Node>) {
+    let removed = spawn_blocking(move || {
+        for dir in node.replicas.log_dirs().dirs() {
+            let path = dir.path().join(PENDING_FILE);
+            if path.exists() {
+                drop(dir.disk().remove(&path));
+            }
+        }
+    });
+    drop(removed.await);
+}
+
+fn has_all_coordinators(node: &Node, image: &Image) -> bool {
     let Some(topic) = image.topics.by_name(TRANSACTION_STATE) else {
         return false;
     };
@@ -52,9 +107,11 @@ fn has_all_coordinators(node: &Node) -> bool {
     partitions.all(|(_, state)| state.replicas == [node.config.node_id])
 }
 
-async fn reconcile(node: &Node) -> Result<(), ErrorCode> {
+/// Reconciles the producers that were `found` before the client ports were opened. Ignores later transactions, which may be newer
+/// than the response of their coordinator.
+async fn reconcile(node: &Node, found: &[(TopicPartition, ProducerSummary)]) -> Result<(), ErrorCode> {
     let mut latest_epochs = BTreeMap::new();
-    for (_, producer) in transactional_producers(node).await {
+    for (_, producer) in found {
         let latest = latest_epochs.entry(producer.producer_id).or_insert(0);
         *latest = producer.producer_epoch.max(*latest);
     }
@@ -72,7 +129,12 @@ async fn reconcile(node: &Node) -> Result<(), ErrorCode> {
 
     // Search again, because a coordinator may have written markers since the first search.
     let mut open = transactional_producers(node).await;
-    open.retain(|(_, producer)| producer.current_txn_start_offset >= 0);
+    open.retain(|(partition, producer)| {
+        producer.current_txn_start_offset >= 0
+            && found
+                .iter()
+                .any(|(name, old)| transaction_of(old) == transaction_of(producer) && name == partition)
+    });
 
     let mut result = Ok(());
     for (partition, producer) in open {
@@ -99,8 +161,16 @@ async fn reconcile(node: &Node) -> Result<(), ErrorCode> {
     result
 }
 
+fn transaction_of(producer: &ProducerSummary) -> (i64, i16, i64) {
+    (
+        producer.producer_id,
+        producer.producer_epoch,
+        producer.current_txn_start_offset,
+    )
+}
+
 /// Returns the transactional producers in the partitions of which this node has the only replica.
-async fn transactional_producers(node: &Node) -> Vec<(TopicPartition, ProducerSummary)> {
+async fn transactional_producers(node: &Node) -> Producers {
     let mut partitions = node.replicas.all();
     partitions.retain(|partition| {
         !partition.is_offline() && partition.state().is_some_and(|state| state.replicas.len() == 1)

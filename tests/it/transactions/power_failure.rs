@@ -126,6 +126,23 @@ fn the_producer_of_a_lost_transaction_is_fenced() {
 }
 
 #[test]
+fn an_interrupted_reconciliation_continues_after_a_clean_shutdown() {
+    let mut node = start_node();
+    let mut lost = Producer::begin(&node, "lost", 60_000);
+    lost.send(&["never committed"]).expect("is taken");
+
+    node.restart_after(|data| {
+        forget_last_batch(&data.join(STATE_SEGMENT));
+        fs::remove_file(data.join("recovery-point-offset-checkpoint")).unwrap();
+        fs::write(data.join(".ottla_unreconciled"), "").unwrap();
+    });
+
+    commit(&mut Producer::begin(&node, "new", 60_000), "new");
+    assert_eq!(committed(&node), ["new"]);
+    assert!(!node.data().join(".ottla_unreconciled").exists());
+}
+
+#[test]
 fn producer_epochs_that_the_coordinator_has_lost_are_not_used_again() {
     let mut node = start_node();
     let mut producer = Producer::begin(&node, "tx", 60_000);
