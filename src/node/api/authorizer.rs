@@ -134,7 +134,7 @@ impl Ctx {
         let decision = self.decide(authorizer, operation, resource, name);
         if decision.is_allowed() {
             log_decision!(debug, self, operation, resource, name, decision)
-        } else {
+        } else if self.denials.is_new(operation, resource, name) {
             log_decision!(info, self, operation, resource, name, decision)
         }
         decision.is_allowed()
