@@ -11,7 +11,7 @@ use nix::fcntl::{FallocateFlags, PosixFadviseAdvice, fallocate, posix_fadvise};
 use nix::libc;
 use nix::sys::sendfile::sendfile64;
 use nix::sys::socket::MsgFlags;
-use nix::sys::statfs::{EXT4_SUPER_MAGIC, FsType, TMPFS_MAGIC, fstatfs};
+use nix::sys::statfs::{EXT4_SUPER_MAGIC, FsType, OVERLAYFS_SUPER_MAGIC, TMPFS_MAGIC, fstatfs};
 use socket2::{Domain, Protocol, Socket, Type};
 
 /// Whether the portable replacements of this module are selected.
@@ -26,7 +26,12 @@ pub const OPEN_DIRECT: i32 = libc::O_DIRECT;
 /// nix does not define this type for musl.
 const XFS_SUPER_MAGIC: FsType = FsType(0x5846_5342);
 /// File systems that cannot return to a snapshot while they are mounted. ZFS and Btrfs can, and keep their mount id and inodes.
-const WITHOUT_ROLLBACK: [FsType; 3] = [EXT4_SUPER_MAGIC, XFS_SUPER_MAGIC, TMPFS_MAGIC];
+const WITHOUT_ROLLBACK: [FsType; 4] = [
+    EXT4_SUPER_MAGIC,
+    XFS_SUPER_MAGIC,
+    TMPFS_MAGIC,
+    OVERLAYFS_SUPER_MAGIC,
+];
 
 /// Returns the number of the core on which this thread runs. It needs no system call.
 #[inline]
