@@ -27,7 +27,7 @@ const FIRST_CONTROLLER_PORT: u16 = 9093;
 pub struct Check {
     #[command(flatten)]
     old: OldBroker,
-    /// Write the new configuration to this file. By default, it is printed without its passwords.
+    /// Write the new configuration to this file. By default, only the names of the changed settings are printed.
     #[arg(long, value_name = "NEW_CONFIG")]
     output: Option<PathBuf>,
     /// The controllers, separated by commas; the same on all nodes. By default, three of the brokers.
@@ -92,7 +92,7 @@ impl Check {
         };
         config.add_kraft(node_id, is_broker, &voters)?;
         let scratch = tempfile::tempdir()?;
-        let path = self.write(config, scratch.path())?;
+        let path = self.write(&config, scratch.path())?;
 
         eprintln!(
             "ok       cluster {cluster_id}: {}",
@@ -115,7 +115,7 @@ impl Check {
         findings.report().inspect(|()| eprintln!("no problems found"))
     }
 
-    fn write(&self, mut config: NewConfig, scratch: &Path) -> Result<PathBuf> {
+    fn write(&self, config: &NewConfig, scratch: &Path) -> Result<PathBuf> {
         let path = self
             .output
             .clone()
@@ -128,8 +128,7 @@ impl Check {
         );
         crate::write_private(&path, &config.to_bytes())?;
         if self.output.is_none() {
-            config.hide_passwords();
-            std::io::stdout().write_all(&config.to_bytes())?;
+            writeln!(std::io::stdout(), "{}", config.changes().join("\n"))?;
         }
         Ok(path)
     }

@@ -257,25 +257,27 @@ impl NewConfig {
         }
     }
 
-    pub fn hide_passwords(&mut self) {
-        for (key, value) in &mut self.values {
-            if ["password", "secret", "jaas", "credentials"]
-                .iter()
-                .any(|word| key.contains(word))
-                || key.ends_with(".key")
-            {
-                "[hidden]".clone_into(value);
-            }
-        }
+    /// Returns one line for each setting that differs from the old file. It has no values, because any of them may be a secret.
+    pub fn changes(&self) -> Vec<String> {
+        let old = self.old_values();
+        let keys: BTreeSet<_> = old.keys().copied().chain(self.values.keys()).collect();
+
+        let describe = |key: &String| match (old.get(key), self.values.get(key)) {
+            (None, _) => Some(format!("added    {key}")),
+            (_, None) => Some(format!("removed  {key}")),
+            (Some(old), Some(new)) => (*old != new).then(|| format!("changed  {key}")),
+        };
+        keys.into_iter().filter_map(describe).collect()
+    }
+
+    fn old_values(&self) -> BTreeMap<&String, &String> {
+        let entries = self.entries.iter();
+        entries.map(|entry| (&entry.key, &entry.value)).collect()
     }
 
     /// Returns the file in ISO 8859-1.
     pub fn to_bytes(&self) -> Vec<u8> {
-        let old: BTreeMap<_, _> = self
-            .entries
-            .iter()
-            .map(|entry| (&entry.key, &entry.value))
-            .collect();
+        let old = self.old_values();
         let has_changed = |key: &String| old.get(key).copied() != self.values.get(key);
         let removed: BTreeSet<_> = self
             .entries

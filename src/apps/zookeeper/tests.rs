@@ -100,9 +100,7 @@ fn all_obstacles_are_listed_at_once() {
     assert_eq!(paths, obstacles.map(|(path, _)| path));
 }
 
-#[test]
-fn the_new_configuration_keeps_comments_and_replaces_old_settings() {
-    let old = "# Mine\nbroker.id=1\nzookeeper.connect=a,\\\n  b\nport=1234\nadvertised.host.name=h\ndelegation.token.master.key=\\u20ac\\\\\n";
+fn new_config(old: &str) -> NewConfig {
     let mut resolved = ClientConfig::default();
     properties::parse(old)
         .unwrap()
@@ -113,6 +111,28 @@ fn the_new_configuration_keeps_comments_and_replaces_old_settings() {
     config
         .add_kraft(1, true, &[parse_voter(VOTERS).unwrap()])
         .unwrap();
+    config
+}
+
+#[test]
+fn the_list_of_changes_has_no_values_and_no_comments() {
+    let old = "# password: hush\nbroker.id=1\nlisteners=PLAINTEXT://:1\ndelegation.token.master.key=hush\n\
+               rsm.config.storage.azure.sas.token=hush\n";
+    let changes = new_config(old).changes().join("\n");
+
+    assert!(
+        !changes.contains("hush") && !changes.contains("azure"),
+        "{changes}"
+    );
+    for line in ["removed  broker.id", "changed  listeners", "added    node.id"] {
+        assert!(changes.contains(line), "{changes}");
+    }
+}
+
+#[test]
+fn the_new_configuration_keeps_comments_and_replaces_old_settings() {
+    let old = "# Mine\nbroker.id=1\nzookeeper.connect=a,\\\n  b\nport=1234\nadvertised.host.name=h\ndelegation.token.master.key=\\u20ac\\\\\n";
+    let config = new_config(old);
     let new = String::from_utf8(config.to_bytes()).unwrap();
     assert!(new.starts_with("# Mine\n\n# Added"), "{new}");
     for line in [
