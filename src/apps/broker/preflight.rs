@@ -12,7 +12,7 @@ use std::sync::Arc;
 
 use ottla_base::{Clock, SystemClock};
 use ottla_config::tiered::{Backend, TieredSettings};
-use ottla_config::{BrokerConfig, EffectiveConfig};
+use ottla_config::{BrokerConfig, EffectiveConfig, without_secrets};
 use ottla_kraft::controller_loop::{OpenError, check_stored_voters};
 use ottla_kraft::format::meta_copy;
 use ottla_kraft::metadata_log::inspection::StoredMetadata;
@@ -167,9 +167,9 @@ impl Preflight {
                 Ok(()) => self
                     .confirmations
                     .push(format!("objects in {store} can be written, read and deleted")),
-                Err(error) => self
-                    .problems
-                    .push(format!("remote storage cannot be used: {error}")),
+                Err(error) => self.problems.push(without_secrets(&format!(
+                    "remote storage cannot be used: {error}"
+                ))),
             }
         }
     }

@@ -214,9 +214,10 @@ async fn alter(
             Some(_) => own_source,
             None => source_after_reset(&current, &key, own_source),
         };
-        let is_sensitive = current
-            .iter()
-            .any(|config| config.is_sensitive && key.ends_with(&config.name));
+        let is_sensitive = ottla_config::is_secret_name(&key)
+            || current
+                .iter()
+                .any(|config| config.is_sensitive && key.ends_with(&config.name));
         let value = value.map(|value| {
             if is_sensitive {
                 "(hidden)".to_owned()

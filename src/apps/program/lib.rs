@@ -103,13 +103,26 @@ fn parse(mut arguments: Vec<String>) -> Cli {
             clap::Error::raw(ErrorKind::InvalidSubcommand, hint + "\n").exit();
         }
         let parsed = OnlyCommands::try_parse_from(arguments);
-        let OnlyCommands { command } = parsed.unwrap_or_else(|error| without_deletion(error).exit());
+        let OnlyCommands { command } =
+            parsed.unwrap_or_else(|error| without_setting(without_deletion(error)).exit());
         return Cli {
             command: Some(command),
             serve: serve::Serve::default(),
         };
     }
-    Cli::parse_from(arguments)
+    Cli::try_parse_from(arguments).unwrap_or_else(|error| without_setting(error).exit())
+}
+
+/// Removes a malformed `KEY=VALUE` argument from its error, because it may contain a password.
+fn without_setting(mut error: clap::Error) -> clap::Error {
+    let argument = error.get(ContextKind::InvalidArg).map(ToString::to_string);
+    if error.kind() == ErrorKind::ValueValidation && argument.is_some_and(|name| name.contains("KEY=VALUE")) {
+        error.insert(
+            ContextKind::InvalidValue,
+            ContextValue::String("[hidden]".to_owned()),
+        );
+    }
+    error
 }
 
 /// Moves the command before the options that select a cluster, as in `ottla -b HOST:PORT topic list`.

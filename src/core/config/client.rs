@@ -103,9 +103,10 @@ impl ClientConfig {
 
     /// Returns the settings that no client has, such as misspelled ones.
     pub fn unknown_settings(&self) -> Vec<SettingError> {
-        let unknown = self.originals.keys().filter_map(|key| {
-            let problem = client_keys::problem(key)?;
-            Some(self.locate(SettingError::new(key, problem)))
+        let unknown = self.originals.iter().filter_map(|(key, entry)| {
+            let error = self.locate(SettingError::new(key, client_keys::problem(key)?));
+            let key = super::secrets::shown_key(key, &entry.value).to_owned();
+            Some(SettingError { key, ..error })
         });
         unknown.collect()
     }

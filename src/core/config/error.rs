@@ -3,6 +3,7 @@
 use ottla_base::ErrorCode;
 
 use super::broker::ValueLocation;
+use super::secrets::without_secrets;
 
 /// A configuration error with the error code and Kafka's message for the client.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
@@ -48,7 +49,7 @@ impl SettingError {
     pub fn new(key: impl Into<String>, problem: impl ToString) -> Self {
         Self {
             key: key.into(),
-            problem: problem.to_string(),
+            problem: without_secrets(&problem.to_string()),
             location: None,
         }
     }

@@ -298,7 +298,14 @@ impl Tokens<'_> {
                     return Err(JaasError::Syntax(what.to_owned()));
                 }
             };
-            self.sign('=', &format!("after option {key}"))?;
+            // Another word without a value may be a part of a password that lacks its quotes.
+            let is_known = key.starts_with("user") || key == "password";
+            let shown = if is_known {
+                key.as_str()
+            } else {
+                "names; quote values with spaces"
+            };
+            self.sign('=', &format!("after option {shown}"))?;
             let value = self.word(&format!(
                 "a value of {key} (in quotes unless it begins with a letter)"
             ))?;

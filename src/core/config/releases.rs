@@ -1,5 +1,7 @@
 //! Settings that Apache Kafka has removed, or whose defaults it has changed, since release 2.4.
 
+use super::secrets::without_secrets;
+
 /// A default of an older release that clients or operators notice.
 pub struct OldDefault {
     pub key: &'static str,
@@ -140,9 +142,9 @@ pub fn removal_warning(key: &str, value: &str, is_set: impl Fn(&str) -> bool) ->
     match Replacement::of(key, value)? {
         Replacement::Keys(keys) => {
             let value = if key.ends_with(".key") {
-                "<the same value>"
+                "<the same value>".to_owned()
             } else {
-                value.trim()
+                without_secrets(value.trim())
             };
             let lines: Vec<_> = keys
                 .iter()

@@ -7,6 +7,7 @@ use super::broker::{OriginalValue, ValueLocation, definition};
 use super::def::{ConfigDef, Support};
 use super::keys::{self, Key};
 use super::releases::removal_warning;
+use super::secrets::{shown_key, without_secrets};
 use super::suggestions;
 use super::tiered;
 use super::value::parse_value;
@@ -45,7 +46,7 @@ pub(super) fn of(originals: &BTreeMap<String, OriginalValue>) -> StartupWarnings
         .iter()
         .filter(|(_, entry)| entry.location != ValueLocation::BuiltIn)
     {
-        let name = || format!("{key} ({})", entry.location);
+        let name = || format!("{} ({})", shown_key(key, &entry.value), entry.location);
         if let Some(warning) = about_balancing(key, &entry.value) {
             warnings.push(format!("{}: {warning}", entry.location));
             if !REPORTERS.contains(&key.as_str()) {
@@ -116,9 +117,9 @@ pub(super) fn of_broker_id(originals: &BTreeMap<String, OriginalValue>) -> Optio
 
 fn without_effect(def: &ConfigDef, key: &str, entry: &OriginalValue) -> String {
     let shown = if def.is_sensitive() {
-        "[hidden]"
+        "[hidden]".to_owned()
     } else {
-        entry.value.trim()
+        without_secrets(entry.value.trim())
     };
     format!(
         "{}: {key}={shown} is accepted but has no effect yet",

@@ -62,7 +62,8 @@ fn parse(text: &str) -> Result<BTreeMap<String, String>, Stop> {
             value.replace(['[', ']'], "").trim().to_owned(),
         )),
         _ => Err(Stop::Failed(format!(
-            "Invalid entity config '{item}': expected key=value, or key=[value,value] for a value with commas"
+            "Invalid entity config '{}': expected key=value, or key=[value,value] for a value with commas",
+            ottla_config::without_secrets(item)
         ))),
     };
     split_outside_brackets(text, ',').into_iter().map(pair).collect()

@@ -1,0 +1,95 @@
+//! Removes secrets from messages that quote a key or a value.
+//!
+//! The type of a setting is not enough. A stray backslash appends the next line to a harmless value, a missing one turns the lines of
+//! a private key into settings, and a URL can contain a password.
+
+const HIDDEN: &str = "[hidden]";
+/// Ends of the names of secret settings and JAAS options, in lower case.
+const SECRET_NAMES: [&str; 8] = [
+    "password=",
+    "secret=",
+    "token=",
+    "key=",
+    "jaas.config=",
+    "user.info=",
+    "connection.string=",
+    "credentials.json=",
+];
+/// The parser of JSON quotes a misplaced string after this text, such as credentials that were encoded twice.
+const QUOTED_JSON: &str = "invalid type: string ";
+/// Starts of the examples with which advice follows such a name.
+const PLACEHOLDERS: [&str; 3] = ["...", "\"...", "<"];
+
+/// Returns the message without the credentials and queries of URLs, and without the text after the name of a secret.
+pub fn without_secrets(message: &str) -> String {
+    let lower_case = message.to_ascii_lowercase();
+    let names = SECRET_NAMES
+        .iter()
+        .chain([&QUOTED_JSON])
+        .flat_map(|name| lower_case.match_indices(name));
+    let parts = names.filter_map(|(start, name)| message.split_at_checked(start + name.len()));
+    let is_example = |value: &str| PLACEHOLDERS.iter().any(|start| value.starts_with(start));
+
+    // A secret can contain any character, so its end is unknown.
+    let before_secret = parts
+        .filter(|(_, value)| !is_example(value))
+        .map(|(before, _)| before);
+    let message = match before_secret.min_by_key(|before| before.len()) {
+        Some(before) => format!("{before}{HIDDEN}"),
+        None => message.to_owned(),
+    };
+    Vec::from_iter(message.split(' ').map(without_credentials)).join(" ")
+}
+
+/// Returns whether the name of a setting suggests a secret. Plugins define settings whose types are unknown.
+pub fn is_secret_name(key: &str) -> bool {
+    let assignment = format!("{}=", key.to_ascii_lowercase());
+    SECRET_NAMES.iter().any(|name| assignment.ends_with(name))
+}
+
+fn without_credentials(word: &str) -> String {
+    let Some((scheme, rest)) = word.split_once("://") else {
+        return word.to_owned();
+    };
+
+    let rest = match rest.rsplit_once('@') {
+        Some((_, host)) => format!("{HIDDEN}@{host}"),
+        None => rest.to_owned(),
+    };
+    match rest.split_once('?') {
+        Some((path, _)) => format!("{scheme}://{path}?{HIDDEN}"),
+        None => format!("{scheme}://{rest}"),
+    }
+}
+
+/// Returns the key of an unknown setting, or a placeholder if the line may be a part of a password or a private key.
+pub(super) fn shown_key<'a>(key: &'a str, value: &str) -> &'a str {
+    // Base64 ends with up to two equals signs.
+    let has_value = !value.trim().trim_start_matches('=').is_empty();
+    let is_lower_case = |word: &str| word.bytes().all(|byte| byte.is_ascii_lowercase());
+    let has_prefix = key.split_once('.').is_some_and(|(first, _)| is_lower_case(first));
+
+    if has_value || has_prefix {
+        key
+    } else {
+        "a line without a value"
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_secrets_are_removed() {
+        for (message, expected) in [
+            ("1a.Password=b c: invalid", "1a.Password=[hidden]"),
+            ("s3://a:b/c@d/e is invalid", "s3://[hidden]@d/e is invalid"),
+            ("https://a/b?sig=c fails", "https://a/b?[hidden] fails"),
+            ("add password=... here", "add password=... here"),
+            ("A://a:1 and 1@b:2", "A://a:1 and 1@b:2"),
+        ] {
+            assert_eq!(without_secrets(message), expected);
+        }
+    }
+}
