@@ -70,6 +70,7 @@ impl ExportOptions {
             undecoded,
             ..
         } = Conversion::run(&znodes, &secrets, &mut findings)?;
+        findings.add_vendor_refusals(&new);
         for (id, _) in znodes.below(BROKERS) {
             findings.problem(format!(
                 "broker {id} is running. Stop it; after a crash, wait for zookeeper.session.timeout.ms"

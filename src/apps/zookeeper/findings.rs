@@ -3,6 +3,7 @@
 use std::fmt::Display;
 
 use anyhow::{Result, ensure};
+use ottla_config::BrokerConfig;
 
 #[derive(Debug, Default)]
 pub struct Findings {
@@ -17,6 +18,13 @@ impl Findings {
 
     pub fn note(&mut self, text: impl Display) {
         self.notes.push(format!("{text:#}"));
+    }
+
+    /// Adds the settings of other distributions. The operator may have skipped the check, which reports them too.
+    pub fn add_vendor_refusals(&mut self, config: &BrokerConfig) {
+        for refusal in config.vendor_refusals() {
+            self.problem(config.locate(refusal));
+        }
     }
 
     pub fn passed<T>(&mut self, result: Result<T>) -> Option<T> {

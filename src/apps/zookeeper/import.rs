@@ -235,6 +235,7 @@ pub fn import(config: &BrokerConfig, export: &Export, open: OpenDisk<'_>) -> Res
     with_locks(config, || {
         let (image, mut findings) = (export.image()?, Findings::default());
         let imports = Import::plan(config, &export.cluster_id, &image, Some(export), &mut findings);
+        findings.add_vendor_refusals(config);
         if config.is_broker && !config.log_dirs.iter().all(|dir| was_closed_cleanly(dir)) {
             findings.note("this broker was not stopped cleanly. If its machine has lost power, start it after the others, because it may lack records");
         }

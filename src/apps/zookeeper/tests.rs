@@ -100,6 +100,34 @@ fn all_obstacles_are_listed_at_once() {
     assert_eq!(paths, obstacles.map(|(path, _)| path));
 }
 
+#[test]
+fn features_of_other_distributions_are_obstacles() {
+    for obstacle in [
+        (
+            "/config/topics/t",
+            r#"{"config":{"confluent.tier.enable":"true"}}"#,
+        ),
+        (
+            "/config/topics/t",
+            r#"{"config":{"confluent.value.schema.validation":"true"}}"#,
+        ),
+        (
+            "/config/brokers/1",
+            r#"{"config":{"confluent.tier.enable":"true"}}"#,
+        ),
+        (
+            "/brokers/topics/u",
+            r#"{"partitions":{"0":[1,2]},"observers":{"0":[2]}}"#,
+        ),
+        (
+            "/brokers/topics/u",
+            r#"{"partitions":{"0":[1]},"confluent_cluster_link":{}}"#,
+        ),
+    ] {
+        assert_eq!(convert(&[obstacle]).1.problems.len(), 1, "{obstacle:?}");
+    }
+}
+
 fn new_config(old: &str) -> NewConfig {
     let mut resolved = ClientConfig::default();
     properties::parse(old)

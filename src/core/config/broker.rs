@@ -237,6 +237,13 @@ impl BrokerConfig {
         &self.notices.unknown
     }
 
+    /// Returns the errors for the settings of other distributions that hold data or enforce a rule.
+    pub fn vendor_refusals(&self) -> impl Iterator<Item = SettingError> {
+        self.raw_values()
+            .filter(|(key, _)| !startup_warnings::is_undefined_but_read(key, &self.originals))
+            .filter_map(|(key, value)| Some(SettingError::new(key, super::vendors::refusal(key, value)?)))
+    }
+
     /// Returns a line that lists the settings of components that only Apache Kafka has.
     pub fn ignored_settings_note(&self) -> Option<&str> {
         self.notices.remark.as_deref()

@@ -244,6 +244,7 @@ pub(super) fn refusals(config: &BrokerConfig) -> Vec<SettingError> {
     problems.extend(token_secret(config));
     problems.extend(authorizer(config));
     problems.extend(migration(config));
+    problems.extend(config.vendor_refusals());
     problems.extend(group_rules::assignor_problems(config));
     problems.extend(TieredSettings::of(config).err());
     problems

@@ -7,7 +7,7 @@
 //! other nodes), `authorizer`, `console`, `check` (rules that involve several keys), [`effective`] (the file with
 //! dynamic values), [`describe`] (DescribeConfigs), [`alter`] (validation of changes), `client`
 //! (the configuration of clients), [`tiered`], [`balancer`] (settings and state of the balancer), [`releases`] and
-//! [`zookeeper`] (older releases).
+//! [`zookeeper`] (older releases), [`vendors`] (other distributions).
 //!
 //! Precedence, highest first: the topic's or group's own value, the dynamic value of this broker, the dynamic
 //! cluster-wide default, the file, the default.
@@ -56,6 +56,7 @@ mod test_config;
 pub mod tiered;
 pub mod tls;
 mod value;
+pub mod vendors;
 pub mod zookeeper;
 
 pub use authorizer::{ANONYMOUS, AuthorizerSettings};

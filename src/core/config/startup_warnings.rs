@@ -136,7 +136,7 @@ fn differs(def: &ConfigDef, text: &str) -> bool {
 }
 
 /// Returns whether Kafka reads the key although it does not define it.
-fn is_undefined_but_read(key: &str, originals: &BTreeMap<String, OriginalValue>) -> bool {
+pub(super) fn is_undefined_but_read(key: &str, originals: &BTreeMap<String, OriginalValue>) -> bool {
     let without_prefix = |prefix_key: Key<String>, default: &str| {
         let prefix = originals.get(prefix_key.name());
         key.strip_prefix(prefix.map_or(default, |entry| entry.value.trim()))

@@ -68,7 +68,12 @@ impl Image {
             .configs
             .removed()
             .filter(|_| self.features.metadata_version().is_of_release_3());
-        let configs = self.configs.iter().chain(removed).flat_map(|(resource, values)| {
+        let resources = self
+            .configs
+            .iter()
+            .chain(removed)
+            .chain(self.configs.of_vendors());
+        let configs = resources.flat_map(|(resource, values)| {
             values.iter().map(|(name, value)| {
                 Record::from(ConfigRecord {
                     resource_type: resource.kind.code(),

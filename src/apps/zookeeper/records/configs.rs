@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 
 use anyhow::{Context as _, Result, bail};
 use ottla_config::releases::{Replacement, removal_warning};
-use ottla_config::{find, parse_value};
+use ottla_config::{find, parse_value, vendors};
 use ottla_metadata::image::ConfigKind;
 use ottla_metadata::records::{ClientQuotaRecord, ConfigRecord, QuotaEntityRecord};
 use ottla_peers::zookeeper::Znode;
@@ -93,6 +93,10 @@ impl Conversion<'_> {
         {
             if key == UNCLEAN_ELECTION && value.trim().eq_ignore_ascii_case("true") {
                 self.findings.problem(format!("/config/{path}: disable {key} until the imported cluster is healthy, because {UNCLEAN_ELECTION_RISK}"));
+            }
+            if let Some(why) = vendors::refusal(key, value) {
+                self.findings.problem(format!("/config/{path}: {key}: {why}"));
+                continue;
             }
             let definition = find(kind.scope(), key);
             let keys = match Replacement::of(key, value) {

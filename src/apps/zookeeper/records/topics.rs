@@ -7,6 +7,7 @@ use ottla_base::ids::{DIRECTORY_MIGRATING, METADATA_TOPIC, uuid_from_string};
 use ottla_metadata::records::{PartitionRecord, TopicRecord};
 use ottla_peers::zookeeper::Znode;
 use serde::Deserialize;
+use serde::de::IgnoredAny;
 
 use super::Conversion;
 use crate::znodes::parse;
@@ -22,6 +23,11 @@ struct TopicZnode {
     adding_replicas: Assignments,
     #[serde(default)]
     removing_replicas: Assignments,
+    /// Replicas of Confluent Server that stay outside the ISR.
+    #[serde(default)]
+    observers: Assignments,
+    /// Marks a read-only mirror topic of Confluent Server.
+    confluent_cluster_link: Option<IgnoredAny>,
 }
 
 #[derive(Deserialize)]
@@ -52,6 +58,15 @@ impl Conversion<'_> {
             "KRaft reserves this name. Delete the topic"
         );
         let mut topic: TopicZnode = parse(znode)?;
+        ensure!(
+            topic.observers.values().all(Vec::is_empty),
+            "Ottla does not support the observers of Confluent Server. Reassign the topic without them"
+        );
+        ensure!(
+            topic.confluent_cluster_link.is_none(),
+            "Ottla does not support the mirror topics of Confluent Server. Copy the topic with MirrorMaker 2, and delete it"
+        );
+
         let topic_id = match &topic.topic_id {
             Some(text) => uuid_from_string(text)
                 .filter(|id| !id.is_nil())

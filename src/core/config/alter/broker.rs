@@ -17,6 +17,7 @@ use crate::settings::{Settings, log_retention_ms};
 use crate::synonyms::listener_base;
 use crate::tiered::SAME_AS_TOTAL_RETENTION;
 use crate::value::parse_value;
+use crate::vendors;
 
 /// Ottla loads no Java classes. It always builds principals like Kafka's default class, so other classes are rejected.
 const PRINCIPAL_BUILDER: &str = "principal.builder.class";
@@ -24,7 +25,9 @@ const INVALID: &str = "Invalid dynamic configuration";
 /// Checks that the operation is allowed for the key.
 pub fn validate_broker_op(change: &Change) -> Result<(), ConfigError> {
     let verb = match change.op {
-        Op::Set | Op::Delete => return Ok(()),
+        // The next start would refuse the setting, and a stopped cluster cannot delete it.
+        Op::Set => return check_vendor(&change.key, change.value.as_deref().unwrap_or_default()),
+        Op::Delete => return Ok(()),
         Op::Append => "append",
         Op::Subtract => "subtract",
     };
@@ -39,6 +42,12 @@ pub fn validate_broker_op(change: &Change) -> Result<(), ConfigError> {
         ))),
         Some(_) => Ok(()),
     }
+}
+
+fn check_vendor(key: &str, value: &str) -> Result<(), ConfigError> {
+    vendors::refusal(key, value).map_or(Ok(()), |why| {
+        Err(ConfigError::bad_request(format!("{key}: {why}")))
+    })
 }
 
 /// Validates each dynamic value on its own. Unlike [`validate_broker`], this does not depend on the configuration file.

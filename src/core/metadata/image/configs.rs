@@ -1,9 +1,9 @@
 //! Dynamic configs of topics, brokers, all brokers, groups and client metrics subscriptions.
 
 use imbl::OrdMap;
-use ottla_config::Scope;
 use ottla_config::balancer::{self, Directive};
 use ottla_config::releases::REMOVED_TOPIC_KEYS;
+use ottla_config::{Scope, vendors};
 
 use crate::delta::Delta;
 use crate::records::ConfigRecord;
@@ -73,6 +73,7 @@ impl ConfigResource {
 pub struct Configs {
     resources: OrdMap<ConfigResource, OrdMap<String, String>>,
     removed: OrdMap<ConfigResource, OrdMap<String, String>>,
+    of_vendors: OrdMap<ConfigResource, OrdMap<String, String>>,
     none: OrdMap<String, String>,
 }
 
@@ -121,6 +122,11 @@ impl Configs {
         self.removed.iter()
     }
 
+    /// Returns the configs of topics that another distribution has defined, and for which a node may refuse to start.
+    pub fn of_vendors(&self) -> impl Iterator<Item = (&ConfigResource, &OrdMap<String, String>)> {
+        self.of_vendors.iter()
+    }
+
     pub(super) fn apply(&mut self, record: &ConfigRecord, delta: &mut Delta) {
         // Release 3 writes the types that it does not know as 0.
         let Some(kind) = ConfigKind::from_code(record.resource_type) else {
@@ -137,6 +143,8 @@ impl Configs {
                 &mut self.resources
             } else if kind == ConfigKind::Topic && REMOVED_TOPIC_KEYS.contains(&record.name.as_str()) {
                 &mut self.removed
+            } else if kind == ConfigKind::Topic && vendors::is_key(&record.name) {
+                &mut self.of_vendors
             } else {
                 return;
             };
@@ -161,5 +169,6 @@ impl Configs {
     pub(super) fn remove_topic(&mut self, name: &str) {
         self.resources.remove(&ConfigResource::topic(name));
         self.removed.remove(&ConfigResource::topic(name));
+        self.of_vendors.remove(&ConfigResource::topic(name));
     }
 }

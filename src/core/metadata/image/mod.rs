@@ -17,6 +17,7 @@ use std::sync::Arc;
 
 use imbl::OrdMap;
 use ottla_base::Uuid;
+use ottla_config::vendors;
 
 pub use acls::{Acl, AclFilter, Acls};
 pub use cluster::{Broker, ControllerRegistration, Endpoint, FeatureRange, Voter};
@@ -61,6 +62,12 @@ pub enum ImageError {
         supported_levels(name)
     )]
     UnsupportedFeature { name: String, level: i16 },
+    #[error("the metadata has {key} for {resource}: {why}")]
+    VendorSetting {
+        resource: String,
+        key: String,
+        why: String,
+    },
     #[error("unknown SCRAM mechanism {0}")]
     UnknownScramMechanism(i8),
     #[error("cannot begin a metadata transaction: another one is already open")]
@@ -123,7 +130,33 @@ impl Image {
         if matches!(self.zk_migration_state, 1 | 2) && self.features.metadata_version().is_of_release_3() {
             return Err(ImageError::MigrationInProgress);
         }
-        Ok(())
+        self.check_vendor_settings()
+    }
+
+    /// Fails if a topic or a broker has a setting of another distribution that holds data or enforces a rule.
+    pub fn check_vendor_settings(&self) -> Result<(), ImageError> {
+        // The settings of a removed broker stay in the metadata.
+        let is_current = |name: &str| {
+            name.parse()
+                .map_or(true, |id: i32| self.brokers.contains_key(&id))
+        };
+        let brokers = self.configs.of_kind(ConfigKind::Broker);
+        let brokers = brokers
+            .filter(|(name, _)| is_current(name))
+            .map(|(name, values)| ("broker", if name.is_empty() { "default" } else { name }, values));
+        let topics = self.configs.of_vendors();
+        let topics = topics.map(|(topic, values)| ("topic", topic.name.as_str(), values));
+
+        let refused = brokers.chain(topics).find_map(|(kind, name, values)| {
+            values.iter().find_map(|(key, value)| {
+                Some(ImageError::VendorSetting {
+                    why: vendors::refusal(key, value)?,
+                    resource: format!("{kind}/{name}"),
+                    key: key.clone(),
+                })
+            })
+        });
+        refused.map_or(Ok(()), Err)
     }
 
     /// Returns the state of a partition by topic name.

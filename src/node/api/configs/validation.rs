@@ -279,6 +279,7 @@ fn check(
         // A broker would ignore an invalid value and fall back to its configuration file, losing the previous dynamic
         // value.
         let set = changes.iter().filter(|change| change.op == Op::Set);
+        set.clone().try_for_each(validate_broker_op)?;
         let values = set.filter_map(|change| Some((change.key.as_str(), change.value.as_deref()?)));
         validate_broker_values(&values.collect(), !name.name.is_empty())?;
     }

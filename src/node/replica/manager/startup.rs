@@ -14,7 +14,8 @@ use parking_lot::Mutex;
 use crate::log_maintenance::log_config::log_config;
 use crate::remote::tiered;
 
-/// Calls `load` with the options for loading or inspecting the logs, unless a replica needs tiered storage that is not configured.
+/// Calls `load` with the options for loading or inspecting the logs, unless a replica needs tiered storage that is not configured,
+/// or a feature of another distribution.
 pub fn with_load_options<T>(
     config: &EffectiveConfig,
     image: &Image,
@@ -22,6 +23,10 @@ pub fn with_load_options<T>(
     load: impl FnOnce(&LoadOptions<'_>) -> Result<T, StorageError>,
 ) -> Result<T, StorageError> {
     tiered::check_directories(config.node(), image)?;
+    image
+        .check_vendor_settings()
+        .map_err(|error| StorageError::Directory(error.to_string()))?;
+
     let node_id = config.node().node_id;
     let configs = Mutex::new(HashMap::new());
     load(&LoadOptions {
@@ -84,4 +89,46 @@ fn eligible_replicas(state: &Partition) -> impl Iterator<Item = i32> {
         .iter()
         .filter(|_| state.lacks_eligible_replicas());
     state.isr.iter().chain(&state.elr).chain(last_leader).copied()
+}
+
+#[cfg(test)]
+mod tests {
+    use ottla_metadata::image::ConfigKind;
+    use ottla_metadata::records::ConfigRecord;
+    use ottla_metadata::{Delta, Record};
+
+    use super::*;
+
+    #[test]
+    fn a_dynamic_setting_of_another_distribution_prevents_the_start_until_it_is_deleted() {
+        let source = ottla_config::Source {
+            file: None,
+            overrides: &[],
+            environment: &|_| None,
+        };
+        let config = EffectiveConfig::of_file(Arc::new(ottla_config::BrokerConfig::load(&source).unwrap()));
+        let apply =
+            |image: &mut Image, record: Record| image.apply(&record, 0, &mut Delta::default()).unwrap();
+
+        for (kind, name) in [(ConfigKind::Topic, "t"), (ConfigKind::Broker, "")] {
+            let setting = |value: Option<&str>| ConfigRecord {
+                resource_type: kind.code(),
+                resource_name: name.to_owned(),
+                name: "confluent.tier.enable".to_owned(),
+                value: value.map(str::to_owned),
+            };
+            let mut image = Image::empty();
+            apply(&mut image, setting(Some("true")).into());
+
+            // A snapshot must not remove the setting.
+            let mut loaded = Image::empty();
+            image.records().for_each(|record| apply(&mut loaded, record));
+            let error = with_load_options(&config, &loaded, 0, |_| Ok(())).unwrap_err();
+            assert!(error.to_string().contains("confluent.tier.enable"), "{error}");
+            assert!(loaded.check_for_controller().is_err());
+
+            apply(&mut loaded, setting(None).into());
+            with_load_options(&config, &loaded, 0, |_| Ok(())).unwrap();
+        }
+    }
 }
