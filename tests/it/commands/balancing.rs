@@ -2,6 +2,7 @@
 
 use std::collections::BTreeMap;
 
+use kafka_protocol::messages::{BrokerId, UnregisterBrokerRequest};
 use nix::sys::signal::Signal;
 use serde_json::{Value, json};
 
@@ -251,6 +252,21 @@ fn the_replication_factor_is_changed_and_a_dead_broker_is_removed() {
     assert_eq!(cluster.load("replicas").iter().sum::<u64>(), 2);
     assert_eq!(cluster.ottla.ok("consume t --last 1").len(), 10_001);
     assert_eq!(cluster.configs(&["t"]), [].into());
+}
+
+/// After an import from ZooKeeper, a broker that was down has replicas but no registration.
+#[test]
+fn a_broker_without_a_registration_is_decommissioned() {
+    let mut cluster = Cluster::start(3, &[]);
+    cluster.create("t", &[2, 3]);
+    cluster.nodes[1].close();
+    let request = UnregisterBrokerRequest::default().with_broker_id(BrokerId(2));
+    assert_eq!(cluster.nodes[3].client().call(0, &request).error_code, 0);
+    wait_until(|| !cluster.ottla.ok("cluster brokers").contains("fenced"));
+
+    cluster.ottla.ok("broker decommission 2 --yes");
+    assert_eq!(cluster.load("replicas"), [1, 1]);
+    cluster.ottla.ok("cluster health");
 }
 
 #[test]

@@ -100,7 +100,8 @@ impl Planner<'_> {
             Some(log) => node.dirs.get(log.dir).is_some_and(|dir| dir.is_draining),
             // A failed directory does not list its replicas.
             None => {
-                let mut dirs = node.dirs.iter().zip(&node.broker?.dirs);
+                let described = node.broker.iter().flat_map(|broker| &broker.dirs);
+                let mut dirs = node.dirs.iter().zip(described);
                 replica.is_offline && dirs.any(|(dir, described)| dir.is_draining && described.is_offline)
             }
         };
