@@ -1,6 +1,7 @@
 """Runs the scenario in README.md with each client library, and all of them across a restart of the broker."""
 
 import struct
+from pathlib import Path
 
 import pytest
 from _steps import report
@@ -73,6 +74,20 @@ def test_aiokafka(ctx):
 def test_kafkajs(ctx):
     """kafkajs."""
     life(ctx, "kafkajs", COMMON, ("none", "gzip", "snappy"))
+
+
+@pytest.mark.ci
+@pytest.mark.timeout(1800)
+def test_kafkajs_subscribes_to_a_new_topic(ctx):
+    """KafkaJS does not retry the error of a KRaft broker for a topic that is being created, so it needs Ottla's wait."""
+    node, client = toolchains.kafkajs()
+
+    def subscribe(broker):
+        return ctx.sh(node, Path(client).with_name("subscribe.js"), broker.bootstrap, ctx.unique("new")).lines
+
+    assert subscribe(ctx.broker) == ["UNKNOWN_TOPIC_OR_PARTITION"]
+    if not ctx.peer:
+        assert subscribe(ctx.new_broker({"ottla.auto.create.topics.wait.enable": "true"})) == ["subscribed"]
 
 
 @pytest.mark.ci

@@ -230,6 +230,7 @@ fn config(folder: &Path, settings: &[(&str, &str)]) -> Arc<BrokerConfig> {
         ("listeners", "PLAINTEXT://127.0.0.1:0,CONTROLLER://127.0.0.1:0"),
         ("log.dirs", &data),
         ("ottla.console.listeners", ""),
+        ("ottla.auto.create.topics.wait.enable", "false"),
     ];
     Arc::new(load(&[&own, settings].concat()))
 }

@@ -43,6 +43,7 @@ const UNKNOWN_TOPIC_ID: i16 = 100;
 const BROKER_ID_NOT_REGISTERED: i16 = 102;
 
 const TIMEOUT_MS: i32 = 10_000;
+const WAIT: (&str, &str) = ("ottla.auto.create.topics.wait.enable", "true");
 
 fn name(text: &str) -> TopicName {
     TopicName(StrBytes::from_string(text.to_owned()))
@@ -74,7 +75,7 @@ fn describe(client: &mut Client, topic: &str, may_create: bool) -> MetadataRespo
     client.call(13, &request).topics.remove(0)
 }
 
-/// The request that starts the creation does not return the topic.
+/// Without the wait, the request that starts the creation does not return the topic.
 fn auto_create(client: &mut Client, topic: &str) -> MetadataResponseTopic {
     assert_eq!(
         describe(client, topic, true).error_code,
@@ -84,6 +85,20 @@ fn auto_create(client: &mut Client, topic: &str) -> MetadataResponseTopic {
         describe(client, topic, false).error_code == 0
     });
     describe(client, topic, false)
+}
+
+#[test]
+fn metadata_can_wait_for_the_topic_that_it_creates() {
+    let node = Node::start_with(&[WAIT]);
+    std::thread::scope(|scope| {
+        for _ in 0..4 {
+            scope.spawn(|| assert_eq!(describe(&mut node.client(), "t", true).partitions.len(), 1));
+        }
+    });
+
+    let node = Node::start_with(&[WAIT, ("default.replication.factor", "2")]);
+    let failed = describe(&mut node.client(), "t", true);
+    assert_eq!(failed.error_code, UNKNOWN_TOPIC_OR_PARTITION);
 }
 
 #[test]

@@ -7,7 +7,7 @@ use anyhow::{Context as _, Result, ensure};
 use ottla_config::compound_values::{Voter, split_host_port};
 use ottla_config::properties::{self, Property};
 use ottla_config::releases::{OLD_DEFAULTS, Replacement, removal_warning};
-use ottla_config::{Address, ClientConfig};
+use ottla_config::{Address, ClientConfig, keys};
 use ottla_metadata::MetadataVersion;
 
 use crate::findings::Findings;
@@ -138,6 +138,8 @@ impl NewConfig {
         {
             self.set_default(old.key, old.value);
         }
+        // With ZooKeeper, the error for a new topic was one that all clients retry.
+        self.set_default(keys::OTTLA_AUTO_CREATE_TOPICS_WAIT_ENABLE.name(), "true");
         if self
             .get("authorizer.class.name")
             .is_some_and(|class| OLD_AUTHORIZERS.contains(&class))

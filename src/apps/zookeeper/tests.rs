@@ -165,6 +165,7 @@ fn the_new_configuration_keeps_comments_and_replaces_old_settings() {
     assert!(new.starts_with("# Mine\n\n# Added"), "{new}");
     for line in [
         "advertised.listeners=PLAINTEXT://h:1234",
+        "ottla.auto.create.topics.wait.enable=true",
         "listeners=PLAINTEXT://:1234,CONTROLLER://:9093",
         "delegation.token.secret.key=\\u20ac\\\\",
     ] {

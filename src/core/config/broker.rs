@@ -70,6 +70,7 @@ pub const NO_FILE: &[(&str, &str)] = &[
     ("share.coordinator.state.topic.replication.factor", "1"),
     ("share.coordinator.state.topic.min.isr", "1"),
     ("group.initial.rebalance.delay.ms", "0"),
+    ("ottla.auto.create.topics.wait.enable", "true"),
     ("ottla.console.listeners", "localhost:9644"),
 ];
 

@@ -2,7 +2,7 @@
 
 use anyhow::Result;
 use ottla_broker::CreateTopic;
-use ottla_config::ClientConfig;
+use ottla_config::{ClientConfig, keys};
 use ottla_zookeeper::{DEFAULT_PROTOCOL_MAP, OLD_AUTHORIZERS};
 
 use super::Container;
@@ -31,6 +31,7 @@ pub(super) fn translate(container: &mut Container) -> Result<()> {
     )?);
     add_controller(container);
     container.default_to_one_replica();
+    container.set_default(keys::OTTLA_AUTO_CREATE_TOPICS_WAIT_ENABLE.name(), "true");
     const AUTHORIZER: &str = "authorizer.class.name";
     if container
         .get(AUTHORIZER)
@@ -146,6 +147,8 @@ fn parse_topic(entry: &str) -> Option<CreateTopic> {
 
 #[cfg(test)]
 mod tests {
+    use ottla_config::{Settings as _, keys};
+
     use super::super::tests::{container, load};
 
     const CONNECT: (&str, &str) = ("KAFKA_ZOOKEEPER_CONNECT", "zookeeper:2181");
@@ -171,6 +174,23 @@ mod tests {
             assert_eq!(config.raw_value("advertised.listeners"), Some(advertised));
             assert_eq!((config.node_id, config.listeners.all[0].port), (1001, port));
         }
+    }
+
+    #[test]
+    fn metadata_waits_for_new_topics_unless_a_kraft_node_is_configured() {
+        let waits = |variables: &[_]| {
+            load(&container(variables, &[])).get(keys::OTTLA_AUTO_CREATE_TOPICS_WAIT_ENABLE)
+        };
+        let kraft = [
+            ("KAFKA_PROCESS_ROLES", "broker"),
+            ("KAFKA_NODE_ID", "1"),
+            ("KAFKA_CONTROLLER_LISTENER_NAMES", "CONTROLLER"),
+            ("KAFKA_CONTROLLER_QUORUM_VOTERS", "2@a:9093"),
+        ];
+        assert_eq!(
+            [waits(&[]), waits(&[CONNECT]), waits(&kraft)],
+            [true, true, false]
+        );
     }
 
     #[test]

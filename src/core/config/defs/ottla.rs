@@ -4,6 +4,10 @@
 use crate::def::config_defs;
 
 config_defs! { OTTLA for Broker:
+    OTTLA_AUTO_CREATE_TOPICS_WAIT_ENABLE "ottla.auto.create.topics.wait.enable" Boolean = "false", Any, Low ReadOnly Used,
+        "Whether a Metadata response waits up to 5 s for the topics that its request creates. Otherwise, it has \
+         UNKNOWN_TOPIC_OR_PARTITION, which KafkaJS consumers do not retry. The default is `true` in test brokers, and in containers \
+         that expect ZooKeeper.";
     OTTLA_BROKER_EARLY_FENCING_ENABLE "ottla.broker.early.fencing.enable" Boolean = "true", Any, Medium ReadOnly Used,
         "Whether the active controller moves partitions away from a broker that refuses connections, before its session \
          expires. It only moves partitions that keep `min.insync.replicas` in-sync replicas. Set it on the controllers.";

@@ -1,12 +1,15 @@
 //! Automatic creation of topics: the missing topics of a Metadata request, and the internal topics of streams groups.
 
-use std::collections::HashSet;
+use std::collections::HashMap;
+use std::time::Duration;
 
 use ottla_base::{ErrorCode, topic_name};
 use ottla_config::{BrokerConfig, Key, Settings, keys};
 use ottla_coordinator_runtime::group_coordinator::internal_topics::InternalTopic;
 use ottla_kraft::controller_client::Client;
 use ottla_metadata::controller::{CreateTopic, CreateTopicsResult, Problem};
+use tokio::sync::watch;
+use tokio::time::{Instant, timeout_at};
 use tracing::info;
 
 use crate::Ctx;
@@ -15,11 +18,14 @@ use crate::Ctx;
 const TOPICS_MAX: usize = 10_000;
 /// Each creation keeps the client id of its request, and with it up to 64 KiB of the frame.
 const CREATIONS_MAX: usize = 256;
+/// Without a controller, a creation takes longer than the request timeout of the clients.
+const WAIT_MAX: Duration = Duration::from_secs(5);
 
 /// The creations that Metadata requests have started. Their clients retry, so those beyond the limits are dropped.
 #[derive(Default)]
 pub struct AutoCreations {
-    topics: HashSet<String>,
+    /// The topics of one creation share a channel without messages, which closes when the creation ends.
+    topics: HashMap<String, watch::Sender<()>>,
     count: usize,
 }
 
@@ -29,11 +35,12 @@ impl AutoCreations {
         if self.count == CREATIONS_MAX {
             return None;
         }
-        names.retain(|name| !self.topics.contains(name));
+        names.retain(|name| !self.topics.contains_key(name));
         if names.is_empty() || self.topics.len() + names.len() > TOPICS_MAX {
             return None;
         }
-        names.retain(|name| self.topics.insert(name.clone()));
+        let channel = watch::Sender::new(());
+        names.retain(|name| self.topics.insert(name.clone(), channel.clone()).is_none());
         names.shrink_to_fit();
         self.count += 1;
         Some(names)
@@ -43,6 +50,19 @@ impl AutoCreations {
         self.count -= 1;
         for name in names {
             self.topics.remove(name);
+        }
+    }
+
+    /// Returns a future that resolves when the current creations of these topics have ended, or after [`WAIT_MAX`].
+    pub fn wait(&self, names: &[String]) -> impl Future<Output = ()> + use<> {
+        let channels = names.iter().filter_map(|name| self.topics.get(name));
+        let receivers: Vec<_> = channels.map(watch::Sender::subscribe).collect();
+        let deadline = Instant::now() + WAIT_MAX;
+
+        async move {
+            for mut receiver in receivers {
+                let _ = timeout_at(deadline, receiver.changed()).await;
+            }
         }
     }
 }
@@ -134,6 +154,21 @@ fn topic(name: String, config: &BrokerConfig) -> CreateTopic {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[tokio::test(start_paused = true)]
+    async fn a_request_waits_for_a_creation_for_a_limited_time() {
+        let mut creations = AutoCreations::default();
+        let names = creations.begin(vec!["a".to_owned(), "b".to_owned()]).unwrap();
+        let start = Instant::now();
+
+        creations.wait(&names).await;
+        assert_eq!(start.elapsed(), WAIT_MAX);
+
+        let wait = creations.wait(&names);
+        creations.end(&names);
+        wait.await;
+        assert_eq!(start.elapsed(), WAIT_MAX);
+    }
 
     #[test]
     fn creations_are_limited_and_not_repeated_while_in_flight() {

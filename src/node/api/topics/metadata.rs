@@ -4,7 +4,7 @@
 //! - Topics can be requested by id from version 12 on. Versions 10 and 11 have the field, but Kafka rejects ids in
 //!   them. If a request has an id, its topics without one are ignored.
 //! - A missing topic is created if the request and `auto.create.topics.enable` allow it. The response does not wait for
-//!   that: it contains UNKNOWN_TOPIC_OR_PARTITION, and the client retries.
+//!   that: it contains UNKNOWN_TOPIC_OR_PARTITION, and the client retries. `ottla.auto.create.topics.wait.enable` makes it wait.
 //! - Duplicate topics are returned once.
 //! - When all topics are requested, topics without DESCRIBE permission are left out. When requested by name, they
 //!   return TOPIC_AUTHORIZATION_FAILED, whether they exist or not.
@@ -35,6 +35,8 @@ use crate::{Ctx, MaybeReady, client_failover, endpoints, operations};
 
 /// Maximum number of partitions in a response that is built on a reactor thread. Building it takes about a quarter of a millisecond.
 const QUICK_PARTITIONS_MAX: usize = 500;
+/// Maximum number of topics in a request that waits for their creation. A reactor thread authorizes them.
+const AWAITED_TOPICS_MAX: usize = 500;
 
 pub fn handle(ctx: &Ctx, request: MetadataRequest) -> MaybeReady<Response<EncodedResponse>> {
     let is_named = |image: &Image, broker| is_named(image, &request, broker);
@@ -82,9 +84,45 @@ fn respond(ctx: &Ctx, mut request: MetadataRequest) -> MaybeReady<Response<Encod
             ))
         });
     }
+
+    let awaited = awaited_topics(ctx, &request);
+    if awaited.is_empty() {
+        return describe(ctx, request, true);
+    }
+    auto_create::start(ctx, awaited.clone());
+    let creations = ctx.node.auto_creations.lock().wait(&awaited);
+    let ctx = ctx.clone();
+    MaybeReady::later(async move {
+        creations.await;
+        describe(&ctx, request, false).ready().await
+    })
+}
+
+/// Returns the topics whose creation the response waits for. Logs no denial, because the response authorizes the topics again.
+fn awaited_topics(ctx: &Ctx, request: &MetadataRequest) -> Vec<String> {
+    let topics = request.topics.as_deref().unwrap_or_default();
+    if topics.len() > AWAITED_TOPICS_MAX || !ctx.node.config.get(keys::OTTLA_AUTO_CREATE_TOPICS_WAIT_ENABLE) {
+        return Vec::new();
+    }
+
+    let mut names = names_to_create(ctx, &ctx.image(), request);
+    names.retain(|name| {
+        ctx.allows(Operation::Describe, Resource::Topic, name)
+            && (ctx.allows_on_cluster(Operation::Create)
+                || ctx.allows(Operation::Create, Resource::Topic, name))
+    });
+    names
+}
+
+/// `starts_creations` is false if the request has already waited for them.
+fn describe(
+    ctx: &Ctx,
+    request: MetadataRequest,
+    starts_creations: bool,
+) -> MaybeReady<Response<EncodedResponse>> {
     // A large response needs a CPU permit: on a reactor thread, it would delay heartbeats and replica fetches.
     let is_large = is_large(&ctx.image(), &request);
-    let build = move |ctx: &Ctx| encoded(ctx, response(ctx, request));
+    let build = move |ctx: &Ctx| encoded(ctx, response(ctx, request, starts_creations));
     if !is_large {
         return MaybeReady::Now(build(ctx));
     }
@@ -168,10 +206,10 @@ fn refused(request: &MetadataRequest, error: ErrorCode) -> MetadataResponse {
 /// Errors of the topics that may not be created, by topic name.
 type Errors = HashMap<String, ErrorCode>;
 
-/// Returns the topics to create, and the errors of topics without CREATE permission.
-fn missing_topics(ctx: &Ctx, image: &Image, request: &MetadataRequest) -> (Vec<String>, Errors) {
+/// Returns the missing topics that the request and the configuration allow to create.
+fn names_to_create(ctx: &Ctx, image: &Image, request: &MetadataRequest) -> Vec<String> {
     if !request.allow_auto_topic_creation || !ctx.node.config.get(keys::AUTO_CREATE_TOPICS_ENABLE) {
-        return Default::default();
+        return Vec::new();
     }
     let names = request
         .topics
@@ -182,7 +220,12 @@ fn missing_topics(ctx: &Ctx, image: &Image, request: &MetadataRequest) -> (Vec<S
     let names = names.filter(|name| image.topics.by_name(name).is_none());
     // With the default number of partitions, tiered storage could not use this topic.
     let names = names.filter(|name| name.as_str() != REMOTE_LOG_METADATA_TOPIC);
-    let missing: Vec<String> = names.map(|name| name.to_string()).collect();
+    names.map(|name| name.to_string()).collect()
+}
+
+/// Returns the topics to create, and the errors of topics without CREATE permission.
+fn missing_topics(ctx: &Ctx, image: &Image, request: &MetadataRequest) -> (Vec<String>, Errors) {
+    let missing = names_to_create(ctx, image, request);
     if missing.is_empty() || ctx.allows_on_cluster(Operation::Create) {
         return (missing, Errors::new());
     }
@@ -195,11 +238,13 @@ fn missing_topics(ctx: &Ctx, image: &Image, request: &MetadataRequest) -> (Vec<S
 }
 
 /// Builds the response from one image, so that a topic cannot appear between its authorization and its description.
-fn response(ctx: &Ctx, mut request: MetadataRequest) -> MetadataResponse {
+fn response(ctx: &Ctx, mut request: MetadataRequest, starts_creations: bool) -> MetadataResponse {
     let image = ctx.image();
     let hidden = remove_unauthorized(ctx, &image, &mut request);
     let (missing, errors) = missing_topics(ctx, &image, &request);
-    auto_create::start(ctx, missing);
+    if starts_creations {
+        auto_create::start(ctx, missing);
+    }
     let brokers = endpoints::listed(ctx, &image, &request);
     let controller_id = endpoints::admin_target(ctx, &brokers);
     let brokers = brokers.into_iter().map(|broker| {
