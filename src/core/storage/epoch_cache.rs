@@ -15,7 +15,7 @@ use std::sync::Arc;
 
 use crate::checkpoints;
 use crate::disk::Durability;
-use crate::error::Result;
+use crate::error::{Result, StorageError};
 use crate::partition_dir::PartitionDir;
 
 pub const FILE_NAME: &str = "leader-epoch-checkpoint";
@@ -50,7 +50,13 @@ impl EpochCache {
     pub fn load(partition_dir: Arc<PartitionDir>) -> Result<Self> {
         let mut cache = Self::empty(partition_dir);
         let parse = |[epoch, offset]: [&str; 2]| epoch.parse().ok().zip(offset.parse().ok());
-        for (epoch, start_offset) in checkpoints::parse_lines(&cache.path(), parse)? {
+        let lines: Vec<(i32, i64)> = checkpoints::parse_lines(&cache.path(), parse)?;
+
+        // An epoch reset removes the earlier entries, so a lower epoch in the file is damaged. It must not pass for a reset.
+        if !lines.is_sorted_by_key(|(epoch, _)| *epoch) {
+            return Err(StorageError::corrupt(&cache.path(), "its epochs decrease"));
+        }
+        for (epoch, start_offset) in lines {
             cache.insert(EpochStart { epoch, start_offset });
         }
         cache.persisted = cache.entries.len();
@@ -63,6 +69,12 @@ impl EpochCache {
 
     pub fn entries(&self) -> &Arc<Vec<EpochStart>> {
         &self.entries
+    }
+
+    /// Returns whether a batch that ends at `last_offset` starts an epoch. Batches before the first entry may precede an epoch reset.
+    pub fn is_new(&self, epoch: i32, last_offset: i64) -> bool {
+        let ends = self.entries.first().zip(self.entries.last());
+        ends.is_none_or(|(first, latest)| epoch > latest.epoch && last_offset >= first.start_offset)
     }
 
     /// Records that `epoch` starts at `start_offset`, and removes conflicting entries.

@@ -154,9 +154,13 @@ impl Log {
         // must learn about that epoch first (KAFKA-20130).
         let is_known = |header: &&BatchHeader| header.leader_epoch <= leader_epoch;
         headers.truncate(headers.iter().take_while(is_known).count());
+        headers.truncate(count_until_epoch_reset(&headers, self.latest_epoch()));
         let Some(first) = headers.first() else {
             return Ok(self.nothing_appended());
         };
+        if self.is_epoch_reset(first.leader_epoch) && first.base_offset >= self.log_end_offset() {
+            self.reset_epochs(first.leader_epoch, first.base_offset)?;
+        }
         if self.precedes_removed_epoch(first.leader_epoch) {
             self.epochs.lock().write()?;
             self.removed_epoch.store(i64::MIN, Ordering::Release);
@@ -400,6 +404,22 @@ fn follows_failed_write(
     failed_ms.is_some_and(|failed_ms| is_recent_failure(*failed_ms, now_ms))
         && (matches!(checked, Err(ProducerError::OutOfOrderSequence { .. }))
             || (header.base_sequence > 0 && writer.producers.get(header.producer_id).is_none()))
+}
+
+/// Returns the number of batches before the next epoch reset. A reset must start an append, so that the caller can expect its sync.
+fn count_until_epoch_reset(headers: &[BatchHeader], log_epoch: Option<i32>) -> usize {
+    // Messages of magic 0 and 1 have no epoch.
+    let first_epoch = headers
+        .first()
+        .map(|first| first.leader_epoch)
+        .filter(|epoch| *epoch >= 0);
+    let mut latest = first_epoch.or(log_epoch).unwrap_or(0);
+
+    let reset = headers.iter().position(|header| {
+        latest = latest.max(header.leader_epoch);
+        (0..latest).contains(&header.leader_epoch)
+    });
+    reset.unwrap_or(headers.len())
 }
 
 /// Returns whether `next` can be written together with the batch before it. Control batches and new leader epochs change other

@@ -3,6 +3,9 @@
 //!
 //! Startup compares only the last batch. The other entries are verified before they first decide about a truncation. After a mismatch,
 //! the cache is rebuilt from the batches, and the epoch of a single batch that contradicts both neighbours is corrected in its segment.
+//!
+//! Epochs can also decrease in an intact log: they start again at 0 after the znodes of a partition were rebuilt. The cache then starts at
+//! this *epoch reset*, as in Apache Kafka, and says nothing about the batches before it.
 
 #![deny(clippy::indexing_slicing)]
 
@@ -12,6 +15,7 @@ use std::sync::atomic::Ordering;
 
 use super::Log;
 use super::read::{index_of, retry_if_deleted};
+use crate::batch::header::NO_LEADER_EPOCH;
 use crate::batch_iter::{DamagedRange, PositionedBatch};
 use crate::disk::Durability;
 use crate::epoch_cache::EpochStart;
@@ -38,6 +42,18 @@ pub(super) fn epoch_start(damaged_ranges: &[DamagedRange], offset: i64) -> i64 {
     damaged_ranges.iter().rev().fold(offset, extend)
 }
 
+/// Returns whether the checkpoint starts the epoch of a batch with that batch, or starts after it because of an epoch reset.
+/// `previous_offset` is the first offset of the batch before it.
+fn is_confirmed(checkpointed: &[EpochStart], batch: EpochStart, previous_offset: i64) -> bool {
+    match checkpointed
+        .iter()
+        .rfind(|entry| entry.start_offset <= batch.start_offset)
+    {
+        Some(entry) => entry.epoch == batch.epoch && entry.start_offset > previous_offset,
+        None => !checkpointed.is_empty(),
+    }
+}
+
 impl Log {
     /// Verifies the cache if the end offset of `epoch` depends on unverified entries. Returns true if it was rebuilt.
     pub fn verify_epochs(&self, epoch: i32, blocking: Blocking) -> Result<bool> {
@@ -49,13 +65,60 @@ impl Log {
         let boundaries = entries
             .iter()
             .flat_map(|entry| [entry.start_offset - 1, entry.start_offset]);
+        let reset = self.epoch_reset(&entries)?;
         for offset in boundaries.chain([self.local_start_offset()]) {
-            if !self.has_cached_epoch(offset)? {
-                return self.rebuild_epochs().map(|()| true);
+            if Some(offset) >= reset && !self.has_cached_epoch(offset)? {
+                return self.rebuild_epochs(&entries).map(|()| true);
             }
         }
         self.first_verified_epoch.store(i64::MIN, Ordering::Release);
         Ok(false)
+    }
+
+    /// Returns the start offset of the first entry if the batch before it has a later epoch.
+    fn epoch_reset(&self, entries: &[EpochStart]) -> Result<Option<i64>> {
+        let Some(first) = entries.first() else {
+            return Ok(None);
+        };
+
+        let previous = self.batch_from(first.start_offset - 1)?;
+        let is_reset = previous.is_some_and(|(_, previous)| {
+            previous.first_offset() < first.start_offset && previous.batch.leader_epoch() > first.epoch
+        });
+        Ok(is_reset.then_some(first.start_offset))
+    }
+
+    /// Returns whether a log that ends at `end_offset` with a batch of `epoch` agrees with this one, although it ends before the cache
+    /// starts. A new replica is in this state until it has copied the batches before an epoch reset.
+    pub fn agrees_before_cached_epochs(
+        &self,
+        epoch: i32,
+        end_offset: i64,
+        blocking: Blocking,
+    ) -> Result<bool> {
+        let last_offset = end_offset.saturating_sub(1);
+        if self.epoch_of(last_offset).is_some() || last_offset < self.local_start_offset() {
+            return Ok(false);
+        }
+
+        blocking.check()?;
+        // Compaction may have removed the batch after the replica has copied it.
+        let found = self.batch_from(last_offset)?;
+        Ok(found.is_some_and(|(_, found)| {
+            found.batch.leader_epoch() == epoch || found.first_offset() > last_offset
+        }))
+    }
+
+    /// Returns whether the append of a batch of `epoch` is an epoch reset, which needs a sync.
+    pub fn is_epoch_reset(&self, epoch: i32) -> bool {
+        epoch >= 0 && Some(epoch) < self.latest_epoch()
+    }
+
+    /// Replaces the cache and its file by one entry. Without the file, a recovery could take the next batch for damage. Blocks.
+    pub(super) fn reset_epochs(&self, epoch: i32, start_offset: i64) -> Result<()> {
+        tracing::info!(partition = %self.topic_partition, offset = start_offset, epoch, "leader epochs of the copied log start again");
+        let first = EpochStart { epoch, start_offset };
+        self.change_epochs(|epochs| epochs.replace(start_offset..i64::MAX, vec![first]))
     }
 
     /// Starts the epoch of this leader at the log end. A later epoch in the last batch can only be damage.
@@ -93,8 +156,19 @@ impl Log {
             .persist(self.high_watermark(), Durability::Synced)
     }
 
+    /// Returns whether the cache must be rebuilt at startup. If no record follows an epoch reset, it stays empty.
+    pub(super) fn contradicts_last_batch(&self, checkpointed: &[EpochStart]) -> Result<bool> {
+        let end = self.log_end_offset();
+        Ok(!self.has_cached_epoch(end - 1)? && self.epoch_reset(checkpointed)? != Some(end))
+    }
+
+    /// Returns whether a batch has another epoch than the cache. Old releases have written batches without an epoch.
+    pub fn has_wrong_epoch(&self, offset: i64, epoch: i32) -> bool {
+        epoch != NO_LEADER_EPOCH && self.epoch_of(offset).is_some_and(|cached| cached != epoch)
+    }
+
     /// Returns false if the first batch from `offset` on has another epoch than the cache.
-    pub(super) fn has_cached_epoch(&self, offset: i64) -> Result<bool> {
+    fn has_cached_epoch(&self, offset: i64) -> Result<bool> {
         Ok(self.batch_from(offset)?.is_none_or(|(_, found)| {
             let epoch = found.batch.leader_epoch();
             epoch < 0 || self.epoch_of(offset.max(found.first_offset())) == Some(epoch)
@@ -121,17 +195,21 @@ impl Log {
             .or_else(|error| if error.is_damage() { Ok(None) } else { Err(error) })
     }
 
-    /// Reads the whole log, and replaces the cache and its file. Blocks.
-    pub(super) fn rebuild_epochs(&self) -> Result<()> {
+    /// Reads the whole log, and replaces the cache and its file. `checkpointed` are the entries that no recovery has changed. Blocks.
+    pub(super) fn rebuild_epochs(&self, checkpointed: &[EpochStart]) -> Result<()> {
         tracing::warn!(partition = %self.topic_partition, "rebuilding the leader epoch checkpoint from the batches");
         let (truncations, end) = (self.truncations(), self.log_end_offset());
         self.check_segments(0..end)?;
         let (mut found, mut damaged) = (Vec::<EpochStart>::new(), Vec::new());
         let mut contradicting = Vec::new();
+        let mut previous_offset = -1;
         let mut add = |batch: Located, next_epoch: i32| {
             let (mut epoch, start_offset) = (batch.1.batch.leader_epoch(), batch.1.first_offset());
             let previous = found.last().map_or(0, |last| last.epoch);
-            if previous <= next_epoch && !(previous..=next_epoch).contains(&epoch) {
+            let is_intact = is_confirmed(checkpointed, EpochStart { epoch, start_offset }, previous_offset);
+            previous_offset = start_offset;
+
+            if !is_intact && previous <= next_epoch && !(previous..=next_epoch).contains(&epoch) {
                 epoch = self
                     .epoch_of(start_offset)
                     .unwrap_or(0)
@@ -139,6 +217,10 @@ impl Log {
                 damaged.push((batch, epoch));
             } else if contradicting.len() < 2 && self.epoch_of(start_offset).is_some_and(|old| old != epoch) {
                 contradicting.push(start_offset..batch.1.batch.next_offset());
+            }
+
+            if is_intact && epoch < previous {
+                found.clear();
             }
             if found.is_empty() || epoch != previous {
                 found.push(EpochStart { epoch, start_offset });
@@ -159,7 +241,26 @@ impl Log {
             }
         }
         pending.into_iter().for_each(|last| add(last, i32::MAX));
-        // Without the epochs of damaged batches, followers would truncate their intact copies.
+        self.add_unreadable_epochs(&mut found);
+
+        let _writer = self.lock_writer();
+        if self.truncations() == truncations {
+            damaged
+                .iter()
+                .try_for_each(|(batch, epoch)| self.correct_epoch(batch, *epoch))?;
+            let written = self.change_epochs(|epochs| epochs.replace(self.log_start_offset()..end, found));
+            self.first_verified_epoch.store(i64::MIN, Ordering::Release);
+            written?;
+            // At the boundary between two epochs, either the cache or a single batch was wrong. The repair fetches that batch again.
+            if let [offsets] = contradicting.as_slice() {
+                self.request_rewrite(offsets.clone());
+            }
+        }
+        Ok(())
+    }
+
+    /// Adds the cached epochs of damaged and remote batches. Without them, followers would truncate their intact copies.
+    fn add_unreadable_epochs(&self, found: &mut Vec<EpochStart>) {
         let damaged_ranges = self.damaged_ranges();
         let is_damaged = |offset| {
             damaged_ranges
@@ -177,20 +278,6 @@ impl Log {
         let is_unreadable = |offset| is_damaged(offset) || remote.contains(&offset);
         found.extend(old.iter().filter(|old| is_unreadable(old.start_offset)));
         found.sort_by_key(|entry| entry.start_offset);
-        let _writer = self.lock_writer();
-        if self.truncations() == truncations {
-            damaged
-                .iter()
-                .try_for_each(|(batch, epoch)| self.correct_epoch(batch, *epoch))?;
-            let written = self.change_epochs(|epochs| epochs.replace(self.log_start_offset()..end, found));
-            self.first_verified_epoch.store(i64::MIN, Ordering::Release);
-            written?;
-            // At the boundary between two epochs, either the cache or a single batch was wrong. The repair fetches that batch again.
-            if let [offsets] = contradicting.as_slice() {
-                self.request_rewrite(offsets.clone());
-            }
-        }
-        Ok(())
     }
 
     /// Overwrites the leader epoch of a batch. The log must not be truncated meanwhile.

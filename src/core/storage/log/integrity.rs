@@ -190,7 +190,7 @@ impl Log {
             next_offset = positioned.batch.next_offset();
             // A follower rejects a batch with a wrong epoch, and would otherwise wait for the scrubber.
             let (first, epoch) = (positioned.first_offset(), positioned.batch.leader_epoch());
-            if recheck && self.epoch_of(first).is_some_and(|cached| cached != epoch) {
+            if recheck && self.has_wrong_epoch(first, epoch) {
                 self.request_rewrite(first..next_offset);
             }
             if read_end.is_none() && next_offset > offset {

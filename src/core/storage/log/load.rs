@@ -168,6 +168,7 @@ impl UnrecoveredLog {
     ) -> Result<Arc<Log>> {
         let (mut marked, has_skipped_damage) = self.marked_segments()?;
         let (mut epochs, has_invalid_epochs) = self.load_epochs()?;
+        let checkpointed_epochs = Arc::clone(epochs.entries());
         let checkpointed_start = known.log_start;
         known.log_start = self.confirmed_log_start(&known, &epochs);
         marked.extend(self.restore_lost_files(&known, &epochs, now_ms)?);
@@ -216,8 +217,8 @@ impl UnrecoveredLog {
             .cleaned_to
             .inspect(|offset| log.restore_cleaned_offset(*offset));
         log.load_producers(snapshots)?;
-        if has_invalid_epochs || !log.has_cached_epoch(end_offset - 1)? {
-            log.rebuild_epochs()?;
+        if has_invalid_epochs || log.contradicts_last_batch(&checkpointed_epochs)? {
+            log.rebuild_epochs(&checkpointed_epochs)?;
         }
         log.record_gaps_between_segments(missing);
         log.record_damage_at_start();

@@ -270,7 +270,7 @@ impl<'a> Recovery<'a> {
                 &mut aborts,
                 |positioned| {
                     let epoch = positioned.batch.leader_epoch();
-                    if self.epochs.latest().is_none_or(|latest| epoch > latest.epoch) {
+                    if self.epochs.is_new(epoch, positioned.batch.last_offset()) {
                         self.epochs.assign(
                             epoch,
                             epoch_start(&self.damaged_ranges, positioned.first_offset()),

@@ -206,6 +206,7 @@ impl Partition {
         let log = self.log.load();
         log.has_outdated_checkpoints()
             || (!data.records.is_empty() && log.precedes_removed_epoch(position.last_fetched_epoch))
+            || AnyBatch::parse(&data.records).is_ok_and(|first| log.is_epoch_reset(first.leader_epoch()))
             || data.log_start_offset > log.log_start_offset()
             || position.offset < log.log_end_offset()
             || ends_in_dropped_range(position, data)

@@ -152,10 +152,16 @@ fn diverging_epoch(log: &Log, request: &ReadRequest<'_>) -> Result<Option<(i32, 
         return Ok(None);
     }
     log.verify_epochs(request.last_fetched_epoch, request.options.blocking)?;
-    let (epoch, end) = log
-        .end_offset_for_epoch(request.last_fetched_epoch)
-        .ok_or(ReplicaError::OffsetOutOfRange)?;
     let offset = request.options.offset;
+    let cached = log.end_offset_for_epoch(request.last_fetched_epoch);
+    let is_in_cache = cached.is_some_and(|(epoch, end)| epoch == request.last_fetched_epoch && end >= offset);
+    if !is_in_cache
+        && log.agrees_before_cached_epochs(request.last_fetched_epoch, offset, request.options.blocking)?
+    {
+        return Ok(None);
+    }
+
+    let (epoch, end) = cached.ok_or(ReplicaError::OffsetOutOfRange)?;
     if offset < log.log_start_offset() {
         return Err(ReplicaError::OffsetOutOfRange);
     }

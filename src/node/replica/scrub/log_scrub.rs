@@ -4,9 +4,9 @@ use std::io;
 use std::sync::Arc;
 use std::time::Duration;
 
-use ottla_storage::Log;
 use ottla_storage::log::SegmentExtent;
 use ottla_storage::names::FileKind;
+use ottla_storage::{Blocking, Log};
 
 use super::indexes::Transactions;
 use super::reader::Throttle;
@@ -87,6 +87,7 @@ impl LogScrub {
             offsets,
         };
         let mut findings: Vec<Finding> = found.into_iter().map(finding).collect();
+        findings.retain(|found| !precedes_epoch_reset(log, found));
         if let Some(offset) = self.transactions.hiding_segment.take().filter(|_| !is_obsolete) {
             let hiding = finding((FindingKind::TransactionIndex, log.extent_at(offset).offsets));
             if !findings.contains(&hiding) {
@@ -110,6 +111,13 @@ impl LogScrub {
         }
         Ok(findings)
     }
+}
+
+/// A follower of Apache Kafka can keep entries from before an epoch reset in its cache. The verification removes them.
+fn precedes_epoch_reset(log: &Log, found: &Finding) -> bool {
+    found.kind == FindingKind::LeaderEpoch
+        && log.verify_epochs(i32::MIN, Blocking::Allowed).is_ok()
+        && log.epoch_of(found.offsets.start).is_none()
 }
 
 /// Passes the findings of a segment to the repair. If the log finds damaged ranges, they replace the findings.

@@ -115,11 +115,7 @@ impl Scan<'_> {
     /// The leader epoch cache starts at the log start offset, or later if the log has batches of old releases. A repair of
     /// deleted records can add incomplete entries before it.
     fn check_epoch(&mut self, epoch: i32, offsets: Range<i64>) {
-        if self
-            .log
-            .epoch_of(offsets.start)
-            .is_some_and(|cached| cached != epoch && offsets.start >= self.log.log_start_offset())
-        {
+        if self.log.has_wrong_epoch(offsets.start, epoch) && offsets.start >= self.log.log_start_offset() {
             self.add(FindingKind::LeaderEpoch, offsets);
         }
     }

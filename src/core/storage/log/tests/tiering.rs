@@ -146,7 +146,7 @@ fn a_rebuild_of_the_epochs_keeps_those_of_remote_records() {
     let dir = tempfile::tempdir().unwrap();
     let log = filled(Disk::new(dir.path()));
     delete_all_local_records(&log);
-    log.rebuild_epochs().unwrap();
+    log.rebuild_epochs(&log.epoch_entries()).unwrap();
     assert_has_prefix(&log);
 }
 
