@@ -2,6 +2,7 @@
 
 mod administration;
 mod balancing;
+mod epoch_reset;
 mod expressions;
 mod hints;
 mod maintenance;

@@ -7,10 +7,11 @@
 use std::ops::Range;
 
 use ottla_base::ErrorCode;
+use ottla_replica::StallCause;
 use ottla_replica::scrub::RequestedScrub;
 use ottla_wire::repair::{
     self, Action, DAMAGED_RANGES_MAX, Damage, DamageState, Finding, Offsets, QUARANTINED_FILES_MAX,
-    QuarantinedFile, Scrub, Status,
+    QuarantinedFile, STALLS_MAX, Scrub, Stall, Status,
 };
 
 use crate::authorizer::{Operation, Resource};
@@ -113,6 +114,7 @@ fn status(ctx: &Ctx, is_node: bool) -> Status {
             .ok()
             .filter(|max| *max > 0),
         remote_topics: crate::remote_status::topics(replicas, is_visible),
+        stalls: stalls(ctx, is_visible),
         damage,
         omitted_damage,
         quarantine,
@@ -126,6 +128,25 @@ fn status(ctx: &Ctx, is_node: bool) -> Status {
             .requested()
             .map(|requested| scrub(&requested, is_visible)),
     }
+}
+
+fn stalls(ctx: &Ctx, is_visible: impl Fn(&str) -> bool) -> Vec<Stall> {
+    let stalls = ctx.node.replicas.all().into_iter().filter_map(|partition| {
+        let (offset, later_epoch) = match partition.stall()? {
+            StallCause::Truncation { offset } => (offset, None),
+            StallCause::LaterEpoch { offset, epoch } => (offset, Some(epoch)),
+        };
+        Some(Stall {
+            topic: partition.name().topic.to_string(),
+            partition: partition.name().partition,
+            offset,
+            later_epoch,
+        })
+    });
+    stalls
+        .filter(|stall| is_visible(&stall.topic))
+        .take(STALLS_MAX)
+        .collect()
 }
 
 /// Returns the files of all log directories, the newest first.

@@ -42,7 +42,7 @@ pub use metrics::traffic_average::TrafficRates;
 pub use partition::isr::FollowerFetch;
 pub use partition::purgatory::{self, NewBatch, PartitionWatcher, WaitingReader};
 pub use partition::verification::{self, TransactionVerifier, VerifyTransaction};
-pub use partition::{Acks, FetchPosition, LeaderData, NO_EPOCH, Partition, ReadRequest};
+pub use partition::{Acks, FetchPosition, LeaderData, NO_EPOCH, Partition, ReadRequest, StallCause};
 pub use remote::tiered;
 pub use repair::{DEBUGGING_REPLICA_ID, Damage, DamageState, REPAIR_REPLICA_ID, RepairCounts};
 #[cfg(any(test, feature = "test-util"))]

@@ -22,6 +22,8 @@ pub const TAG: i32 = DESCRIBE_KEY as i32;
 pub const DAMAGED_RANGES_MAX: usize = 10_000;
 /// Maximum number of entries in [`Status::quarantine`].
 pub const QUARANTINED_FILES_MAX: usize = 1000;
+/// Maximum number of entries in [`Status::stalls`].
+pub const STALLS_MAX: usize = 1000;
 
 const ACTION_BYTES_MAX: usize = 1 << 20;
 const STATUS_BYTES_MAX: usize = 8 << 20;
@@ -74,10 +76,22 @@ pub struct Status {
     pub full_dirs: Vec<String>,
     /// Log directories in which a write has not returned for several seconds.
     pub hanging_dirs: Vec<String>,
+    /// Followers that do not catch up, at most [`STALLS_MAX`].
+    pub stalls: Vec<Stall>,
     /// Number of replicas that the metadata assigns to the broker.
     pub replicas: usize,
     /// `ottla.broker.max.replicas`
     pub replicas_max: Option<usize>,
+}
+
+/// A follower that repeatedly fails to get past an offset.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Stall {
+    pub topic: String,
+    pub partition: i32,
+    pub offset: i64,
+    /// Leader epoch of the batch at the offset, if the partition has not reached it. Otherwise, the follower truncates to the offset.
+    pub later_epoch: Option<i32>,
 }
 
 /// The partitions of a tiered topic that a broker leads, and the waits of all its replicas. The sizes are those of the segment files, before the compression of the tier.

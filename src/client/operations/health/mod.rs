@@ -87,6 +87,8 @@ pub enum ProblemKind {
     DamagedReplica,
     /// No replica has an intact copy of some records.
     LostRecords,
+    /// A follower repeatedly fails to copy the same records.
+    StalledReplica,
     ScrubOverdue,
     /// A leader cannot copy, read or delete remote segments.
     RemoteStorage,
@@ -421,6 +423,7 @@ impl Health {
         let causes = causes::by_node(state, &problems);
         let partitions = check_partitions(state, &causes, &mut problems);
         problems.extend(repairs::damage(&state.repairs));
+        problems.extend(repairs::stalls(&state.repairs));
         problems.extend(repairs::remote_failures(&state.repairs));
         let mut required = replica_states::required_brokers(state);
         if let Some(quorum) = &state.quorum {

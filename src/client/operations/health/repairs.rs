@@ -81,6 +81,30 @@ pub(super) fn damage(brokers: &BTreeMap<i32, Status>) -> Vec<Problem> {
     worst.into_iter().map(problem).collect()
 }
 
+/// Returns one problem for each broker with followers that do not catch up. It describes the first of them.
+pub(super) fn stalls(brokers: &BTreeMap<i32, Status>) -> impl Iterator<Item = Problem> {
+    brokers.iter().filter_map(|(broker, status)| {
+        let first = status.stalls.first()?;
+        let cause = match first.later_epoch {
+            Some(epoch) => format!("the next batch has leader epoch {epoch}, which the partition has not reached"),
+            None => "it truncates the records that it has just fetched".to_owned(),
+        };
+        let message = format!(
+            "Broker {broker} cannot catch up with {}. {}-{} stops at offset {}: {cause}. Check the leader with: ottla scrub",
+            count(status.stalls.len(), "partition"),
+            first.topic,
+            first.partition,
+            first.offset
+        );
+
+        let stalls = status.stalls.iter();
+        Some(Problem {
+            partitions: stalls.map(|stall| TopicPartition::new(&*stall.topic, stall.partition)).collect(),
+            ..Problem::new(ProblemKind::StalledReplica, Some(*broker), message)
+        })
+    })
+}
+
 pub(super) fn overdue_scrubs(brokers: &BTreeMap<i32, Status>) -> Vec<Problem> {
     let overdue = brokers.iter().filter(|(_, status)| status.is_pass_overdue);
     let problem = |(broker, status): (&i32, &Status)| {

@@ -27,6 +27,11 @@ impl Log {
         self.keep_and_truncate(offset, || self.keep_committed_records(offset))
     }
 
+    /// Like [`Log::truncate_to`], for records that the quarantine need not keep.
+    pub fn truncate_without_copy(&self, offset: i64) -> Result<()> {
+        self.keep_and_truncate(offset, || Ok(()))
+    }
+
     /// Like [`Log::truncate_to`]. `keep` adds the removed batches to the quarantine. If it fails, no batch is removed.
     pub(super) fn keep_and_truncate(&self, offset: i64, keep: impl FnOnce() -> Result<()>) -> Result<()> {
         if offset < self.log_end_offset() {

@@ -13,7 +13,7 @@ use bytes::Bytes;
 use ottla_storage::batch::{AnyBatch, BatchHeader};
 use ottla_storage::{AppendError, AppendInfo, Blocking, Log, LogPrefix, StorageError};
 
-use super::{NO_EPOCH, Partition, Role};
+use super::{NO_EPOCH, Partition, Role, StallCause};
 use crate::error::ReplicaError;
 
 /// Position from which a follower fetches.
@@ -107,7 +107,7 @@ impl Partition {
                     tracing::warn!(partition = %self.name, "log ends in a range that the leader has dropped as lost; fetching it again");
                     return Ok(log.truncate_to(log.local_start_offset()).map(|()| None)?);
                 }
-                appended = Some(append(log, data, position.leader_epoch, now_ms)?);
+                appended = Some(append(log, data, position.leader_epoch, now_ms).inspect_err(|_| self.record_later_epoch(position, data))?);
                 log.record_end();
                 let offsets = position.offset..log.log_end_offset();
                 self.traffic.replicated(data.records.len(), offsets, data.high_watermark);
@@ -124,6 +124,15 @@ impl Partition {
         .map(Option::flatten)
     }
 
+    fn record_later_epoch(&self, position: &FetchPosition, data: &LeaderData) {
+        let first_epoch = AnyBatch::parse(&data.records).map(|first| first.leader_epoch());
+        if let Some(epoch) = first_epoch.ok().filter(|epoch| *epoch > position.leader_epoch) {
+            let offset = position.offset;
+            self.stall
+                .record(position, StallCause::LaterEpoch { offset, epoch });
+        }
+    }
+
     /// Truncates the records that the leader does not have. `diverging` is the largest epoch in the leader's log that
     /// is at most the follower's last epoch, with its end offset. Blocks on disk I/O.
     pub(crate) fn truncate_diverging(
@@ -138,7 +147,10 @@ impl Partition {
             }
             let to = common_end(log, diverging);
             tracing::info!(partition = %self.name, ?position, ?diverging, to, "log diverged from the leader; truncating");
-            Ok(log.truncate_to(to)?)
+
+            // After the first truncation, the records come from this leader, which still has them.
+            let is_repeated = to < log.log_end_offset() && self.stall.record(position, StallCause::Truncation { offset: to });
+            if is_repeated { Ok(log.truncate_without_copy(to)?) } else { Ok(log.truncate_to(to)?) }
         })
         .map(|_| ())
     }

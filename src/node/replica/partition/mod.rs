@@ -14,6 +14,7 @@ mod leading;
 pub mod purgatory;
 mod reading;
 mod role;
+mod stall;
 pub mod verification;
 
 use std::sync::Arc;
@@ -35,6 +36,7 @@ use self::group_commit::{GroupCommit, Syncers};
 use self::isr::{Isr, LeaderEnd};
 use self::purgatory::{Change, DelayedRequests, Purgatory, Registration, WaitingReader};
 use self::role::{Leadership, Role, check_epoch};
+use self::stall::Stall;
 use crate::error::ReplicaError;
 use crate::log_dirs::dir_io::{DirIo, Queued, QueuedJobs, SubmittedJob};
 use crate::log_dirs::unwritable::Unwritable;
@@ -48,6 +50,7 @@ use crate::sync;
 
 pub use following::{FetchPosition, LeaderData};
 pub use reading::ReadRequest;
+pub use stall::StallCause;
 
 /// Leader epoch of requests that do not contain one.
 pub const NO_EPOCH: i32 = -1;
@@ -73,6 +76,7 @@ pub struct Partition {
     pub(super) moving: MoveState,
     pub(super) unwritable: Unwritable,
     pub(super) repair: RepairState,
+    pub(super) stall: Stall,
     pub(super) remote_stats: Mutex<Option<Box<RemoteStats>>>,
 }
 
@@ -113,6 +117,7 @@ impl Partition {
             moving: MoveState::default(),
             unwritable: Unwritable::default(),
             repair: RepairState::default(),
+            stall: Stall::default(),
             remote_stats: Mutex::new(None),
         })
     }

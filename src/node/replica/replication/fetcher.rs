@@ -42,6 +42,8 @@ const CANCEL_INTERVAL_MIN: Duration = Duration::from_millis(500);
 const REGISTRATION_CHECK_INTERVAL: Duration = Duration::from_secs(1);
 /// Interval at which unwritable replicas request the log start offset of the leader.
 const LOG_START_CHECK_INTERVAL: Duration = Duration::from_secs(2);
+/// Longest delay after a repeated truncation, in multiples of `replica.fetch.backoff.ms`.
+const TRUNCATION_BACKOFFS_MAX: u32 = 10;
 
 /// Broker epoch of the leader, and its endpoint for other brokers.
 pub(super) type Registration = (i64, Endpoint);
@@ -358,10 +360,7 @@ impl Fetcher {
         leader: Arc<dyn Leader>,
     ) {
         let next_fetch = match response.error {
-            ErrorCode::None => self
-                .apply_response(&fetch, response)
-                .await
-                .map(|()| NextFetch::Now),
+            ErrorCode::None => self.apply_response(&fetch, response).await,
             ErrorCode::OffsetOutOfRange => self.find_range(&fetch, &*leader).await,
             ErrorCode::OffsetMovedToTieredStorage => {
                 Ok(self.skip_remote(&fetch, response.log_start_offset).await)
@@ -396,15 +395,17 @@ impl Fetcher {
         &self,
         fetch: &RequestedPartition,
         response: FetchedPartition,
-    ) -> Result<(), ReplicaError> {
+    ) -> Result<NextFetch, ReplicaError> {
         let RequestedPartition {
             partition, position, ..
         } = fetch;
         if let Some(diverging) = response.diverging_epoch {
             let (replica, position) = (partition.clone(), *position);
             let cut = partition.queue(move || replica.truncate_diverging(&position, diverging));
-            return cut.await.unwrap_or(Err(ReplicaError::Offline));
+            cut.await.unwrap_or(Err(ReplicaError::Offline))?;
+            return Ok(self.after_truncation(partition));
         }
+        partition.stall.record_accepted(position);
         let data = LeaderData {
             high_watermark: response.high_watermark,
             log_start_offset: response.log_start_offset,
@@ -417,7 +418,17 @@ impl Fetcher {
         if partition.moving.record_fetched(bytes) {
             partition.start_sync();
         }
-        Ok(())
+        Ok(NextFetch::Now)
+    }
+
+    /// Backs off if the follower has truncated to the same offset before, because it would fetch the same records again.
+    fn after_truncation(&self, partition: &Partition) -> NextFetch {
+        match partition.stall.repetitions() {
+            0 => NextFetch::Now,
+            repetitions => NextFetch::At(
+                Instant::now() + self.settings.backoff * repetitions.min(TRUNCATION_BACKOFFS_MAX),
+            ),
+        }
     }
 
     async fn append(&self, fetch: &RequestedPartition, data: LeaderData) -> Result<(), ReplicaError> {

@@ -4,6 +4,7 @@ mod log_start;
 mod moves;
 mod reconciliation;
 mod registration;
+mod stall;
 
 use std::collections::BTreeMap;
 use std::os::unix::fs::FileExt;

@@ -38,6 +38,7 @@ const NODE_KINDS = {
   replica_limit: (id) => ["warn", `Broker ${id} is at its replica limit`],
   damaged_replica: (id) => ["bad", `A replica on broker ${id} is damaged`],
   lost_records: (id) => ["bad", `Records on broker ${id} are damaged on every replica`],
+  stalled_replica: (id) => ["bad", `A replica on broker ${id} cannot catch up`],
   remote_storage: (id) => ["bad", `Tiered storage fails on broker ${id}`],
   remote_wait: (id) => ["warn", `Tiered storage is delayed on broker ${id}`],
   scrub_overdue: (id) => ["warn", `The scrub of broker ${id} is overdue`],

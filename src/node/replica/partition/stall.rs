@@ -1,0 +1,66 @@
+//! Detects a follower that repeats the same step without getting closer to its leader.
+
+use parking_lot::Mutex;
+
+use super::{FetchPosition, Partition, Role};
+
+/// The step that a follower repeats.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum StallCause {
+    /// The leader sends batches, and then reports that they diverge from this offset on.
+    Truncation { offset: i64 },
+    /// The next batch has a later leader epoch than the partition, so the follower must not append it.
+    LaterEpoch { offset: i64, epoch: i32 },
+}
+
+#[derive(Default)]
+pub(crate) struct Stall(Mutex<Option<Box<Setback>>>);
+
+struct Setback {
+    cause: StallCause,
+    position: FetchPosition,
+    repetitions: u32,
+}
+
+impl Stall {
+    /// Records that the response to a fetch from `position` was of no use. Returns whether the previous one had the same cause.
+    pub(super) fn record(&self, position: &FetchPosition, cause: StallCause) -> bool {
+        let mut latest = self.0.lock();
+        let previous = latest.take().filter(|previous| {
+            previous.cause == cause && previous.position.leader_epoch == position.leader_epoch
+        });
+
+        let repetitions = previous.map_or(0, |previous| previous.repetitions.saturating_add(1));
+        *latest = Some(Box::new(Setback {
+            cause,
+            position: *position,
+            repetitions,
+        }));
+        repetitions > 0
+    }
+
+    /// Ends the stall if the leader has accepted a fetch from beyond its cause.
+    pub fn record_accepted(&self, position: &FetchPosition) {
+        self.0.lock().take_if(|setback| match setback.cause {
+            StallCause::Truncation { .. } => position.offset >= setback.position.offset,
+            StallCause::LaterEpoch { offset, .. } => position.offset > offset,
+        });
+    }
+
+    pub fn repetitions(&self) -> u32 {
+        self.0.lock().as_ref().map_or(0, |setback| setback.repetitions)
+    }
+}
+
+impl Partition {
+    /// Returns why this follower does not catch up, if it has repeated a step in the current leader epoch.
+    pub fn stall(&self) -> Option<StallCause> {
+        let Role::Follower { epoch, .. } = *self.read_role() else {
+            return None;
+        };
+
+        let latest = self.stall.0.lock();
+        let setback = latest.as_ref()?;
+        (setback.repetitions > 0 && setback.position.leader_epoch == epoch).then_some(setback.cause)
+    }
+}
