@@ -10,7 +10,8 @@ use std::sync::Arc;
 use anyhow::{Context as _, Result, ensure};
 use ottla_broker::Preflight;
 use ottla_config::compound_values::{Voter, parse_voter};
-use ottla_config::{ANONYMOUS, Address, AuthorizerSettings, BrokerConfig};
+use ottla_config::tls::ClientAuth;
+use ottla_config::{ANONYMOUS, Address, AuthorizerSettings, BrokerConfig, EffectiveConfig, SaslMechanism};
 use ottla_metadata::Image;
 use serde::Deserialize;
 
@@ -22,6 +23,8 @@ use crate::records::{Conversion, brokers_with_replicas};
 use crate::znodes::{BROKERS, Znodes, parse};
 
 const FIRST_CONTROLLER_PORT: u16 = 9093;
+const MUST_AUTHENTICATE: &str = "with an authorizer, the nodes must authenticate on the controller listener";
+const GUIDE: &str = "On each node, follow \"Secure the controller listener\" in docs/operating/zookeeper.md";
 
 #[derive(clap::Args)]
 pub struct Check {
@@ -179,12 +182,31 @@ fn choose_voters(brokers: &BTreeMap<i32, Registration>, inter_broker: &str) -> R
     Ok(voters)
 }
 
+/// Returns the problem that the check also reports on the controllers, because the remedy changes the file of each node. `ottla check`
+/// cannot do that, because it does not know the settings of the controllers.
+pub fn check_controller_login(config: &BrokerConfig) -> Option<String> {
+    let link = config.controller_link().ok().filter(|_| !config.is_controller)?;
+    if let Some(login) = &link.login {
+        let is_scram = matches!(
+            login.mechanism,
+            SaslMechanism::ScramSha256 | SaslMechanism::ScramSha512
+        );
+        return (is_scram && config.voters.len() > 1)
+            .then(|| format!("the controllers cannot log in to each other with SCRAM. {GUIDE}"));
+    }
+
+    let authorizer = AuthorizerSettings::of(config)?;
+    let client_auth = EffectiveConfig::of_file(Arc::new(config.clone())).tls_client_auth(&link.listener);
+    let has_certificate = link.tls.is_some() && client_auth != ClientAuth::None;
+    (!has_certificate && !authorizer.super_users.iter().any(|user| user == ANONYMOUS))
+        .then(|| format!("{MUST_AUTHENTICATE}. {GUIDE}"))
+}
+
 /// Rewrites the advice of `ottla check` for a generated file, in which manual changes would be overwritten.
 fn with_advice(problem: String) -> String {
-    const GUIDE: &str = "See \"Secure the controller listener\" in docs/operating/zookeeper.md";
     if problem.contains(&format!("add {ANONYMOUS}")) {
         // That super user would also apply to all clients without authentication.
-        format!("with an authorizer, the nodes must authenticate on the controller listener. {GUIDE}")
+        format!("{MUST_AUTHENTICATE}. {GUIDE}")
     } else if problem.contains("super.users") {
         format!("{problem}, with --override 'super.users=FIRST;SECOND'")
     } else if problem.contains("SCRAM") {
@@ -206,6 +228,7 @@ async fn check_start(config: &Arc<BrokerConfig>, image: Image, findings: &mut Fi
     findings
         .problems
         .extend(preflight.problems.into_iter().map(with_advice));
+    findings.problems.extend(check_controller_login(config));
     for listener in config.listeners.controller() {
         let host = if listener.host.is_empty() {
             "0.0.0.0"

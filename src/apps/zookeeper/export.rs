@@ -5,13 +5,13 @@ use std::time::SystemTime;
 
 use anyhow::{Context as _, Result, ensure};
 use base64::prelude::*;
-use ottla_config::ClientConfig;
+use ottla_config::{BrokerConfig, ClientConfig, Settings as _, keys};
 use ottla_metadata::{Delta, Image, Record};
 use serde::{Deserialize, Serialize};
 use sha2::{Digest as _, Sha256};
 
 use crate::findings::Findings;
-use crate::new_config::voter_list;
+use crate::new_config::{protocol_of, voter_list};
 use crate::old_broker::{self, OldBroker};
 use crate::records::{Conversion, VERSION, brokers_with_replicas};
 use crate::znodes::{BROKERS, Znodes};
@@ -97,7 +97,7 @@ impl ExportOptions {
         let export = Export::new(
             cluster_id,
             1 + registrations * OFFSETS_PER_REGISTRATION,
-            voter_list(&new.voters),
+            Quorum::of(&new),
             &image,
         )?;
         crate::write_private(output, &serde_json::to_vec_pretty(&export)?)?;
@@ -111,12 +111,40 @@ impl ExportOptions {
     }
 }
 
+/// The settings for the connections to the controllers, which must be the same on all nodes.
+#[derive(Serialize, Deserialize)]
+pub struct Quorum {
+    /// The value of `controller.quorum.voters`.
+    pub voters: String,
+    /// Name, security protocol and SASL mechanism.
+    pub controller_listener: String,
+}
+
+impl Quorum {
+    pub fn of(config: &BrokerConfig) -> Self {
+        let names = config.get(keys::CONTROLLER_LISTENER_NAMES);
+        let name = names.first().map(|name| name.to_uppercase()).unwrap_or_default();
+        let protocols = config.get(keys::LISTENER_SECURITY_PROTOCOL_MAP);
+        let protocols = protocols.to_uppercase();
+        let protocol = protocol_of(&protocols, &name).unwrap_or("PLAINTEXT");
+
+        let mut controller_listener = format!("{name} with {protocol}");
+        if protocol.starts_with("SASL") {
+            controller_listener += &format!(" and {}", config.get(keys::SASL_MECHANISM_CONTROLLER_PROTOCOL));
+        }
+        Self {
+            voters: voter_list(&config.voters),
+            controller_listener,
+        }
+    }
+}
+
 /// The file of an export, in JSON.
 #[derive(Serialize, Deserialize)]
 pub struct Export {
     pub cluster_id: String,
-    /// The value of `controller.quorum.voters` on all nodes.
-    pub voters: String,
+    #[serde(flatten)]
+    pub quorum: Quorum,
     /// The offset at which the metadata log starts. It is higher in each export after the old cluster has run again.
     pub metadata_offset: i64,
     pub time: SystemTime,
@@ -127,14 +155,14 @@ pub struct Export {
 }
 
 impl Export {
-    pub fn new(cluster_id: String, metadata_offset: i64, voters: String, image: &Image) -> Result<Self> {
+    pub fn new(cluster_id: String, metadata_offset: i64, quorum: Quorum, image: &Image) -> Result<Self> {
         let records = image
             .records()
             .map(|record| Ok(BASE64_STANDARD.encode(record.encode(VERSION)?)))
             .collect::<Result<_>>()?;
         let export = Self {
             cluster_id,
-            voters,
+            quorum,
             metadata_offset,
             time: SystemTime::now(),
             checksum: String::new(),
@@ -173,9 +201,14 @@ impl Export {
 
     fn compute_checksum(&self) -> String {
         let offset = self.metadata_offset.to_string();
-        let parts = [&self.cluster_id, &offset, &self.voters]
-            .into_iter()
-            .chain(&self.records);
+        let parts = [
+            &self.cluster_id,
+            &offset,
+            &self.quorum.voters,
+            &self.quorum.controller_listener,
+        ]
+        .into_iter()
+        .chain(&self.records);
         BASE64_STANDARD.encode(
             parts
                 .fold(Sha256::new(), |hash, part| {

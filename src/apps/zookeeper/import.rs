@@ -30,9 +30,8 @@ use ottla_storage::names::file_name;
 use ottla_storage::partition_metadata;
 use serde::{Deserialize, Serialize};
 
-use crate::export::Export;
+use crate::export::{Export, Quorum};
 use crate::findings::Findings;
-use crate::new_config::voter_list;
 use crate::partition_dirs::PartitionDirs;
 use crate::records::VERSION;
 
@@ -227,11 +226,19 @@ impl Import {
 }
 
 pub fn import(config: &BrokerConfig, export: &Export, open: OpenDisk<'_>) -> Result<()> {
+    let own = Quorum::of(config);
     ensure!(
-        voter_list(&config.voters) == export.voters,
+        own.voters == export.quorum.voters,
         "controller.quorum.voters must be the same on all nodes. The export has {}",
-        export.voters
+        export.quorum.voters
     );
+    ensure!(
+        own.controller_listener == export.quorum.controller_listener,
+        "the controller listener must be the same on all nodes. This node has {}, and the export has {}",
+        own.controller_listener,
+        export.quorum.controller_listener
+    );
+
     with_locks(config, || {
         let (image, mut findings) = (export.image()?, Findings::default());
         let imports = Import::plan(config, &export.cluster_id, &image, Some(export), &mut findings);

@@ -201,10 +201,7 @@ impl NewConfig {
             .get(PROTOCOL_MAP)
             .unwrap_or(DEFAULT_PROTOCOL_MAP)
             .to_uppercase();
-        let protocol_of = |name: &str| {
-            map.split(',')
-                .find_map(|entry| entry.trim().strip_prefix(name)?.trim().strip_prefix(':'))
-        };
+        let protocol_of = |name: &str| protocol_of(&map, name);
         let unused = if protocol_of("CONTROLLER").is_some() {
             "KRAFT"
         } else {
@@ -228,9 +225,8 @@ impl NewConfig {
             }
             return Ok(name);
         }
-        let protocol = protocol_of(&model)
-            .with_context(|| format!("{PROTOCOL_MAP} lacks the listener {model}"))?
-            .trim();
+        let protocol =
+            protocol_of(&model).with_context(|| format!("{PROTOCOL_MAP} lacks the listener {model}"))?;
         self.set(
             PROTOCOL_MAP,
             &format!("{},{name}:{protocol}", map.trim_end_matches(',')),
@@ -311,6 +307,12 @@ fn escape(value: &str) -> String {
         _ => format!("\\u{unit:04x}"),
     };
     value.encode_utf16().map(escape).collect()
+}
+
+/// Returns the security protocol of a listener in a value of `listener.security.protocol.map`.
+pub fn protocol_of<'a>(map: &'a str, listener: &str) -> Option<&'a str> {
+    let mut entries = map.split(',').filter_map(|entry| entry.split_once(':'));
+    entries.find_map(|(name, protocol)| (name.trim() == listener).then_some(protocol.trim()))
 }
 
 /// Parses `NAME://HOST:PORT`.

@@ -15,7 +15,8 @@ use ottla_peers::zookeeper::Znode;
 use ottla_storage::disk::{Disk, DiskOp, Faults};
 use tempfile::TempDir;
 
-use crate::export::Export;
+use crate::check::check_controller_login;
+use crate::export::{Export, Quorum};
 use crate::findings::Findings;
 use crate::import::{import, undo};
 use crate::new_config::NewConfig;
@@ -189,7 +190,7 @@ impl Broker {
         ];
         let config =
             ottla_offline::config::load(None, &settings.map(|(key, value)| (key.to_owned(), value))).unwrap();
-        let export = Export::new("c".to_owned(), 1, VOTERS.to_owned(), &convert(&[]).0).unwrap();
+        let export = Export::new("c".to_owned(), 1, Quorum::of(&config), &convert(&[]).0).unwrap();
         let this = Self {
             root,
             config: Arc::new(config),
@@ -306,4 +307,48 @@ fn the_first_metadata_record_ends_the_way_back() {
     broker.import(NEVER).unwrap();
     broker.write("a/__cluster_metadata-0/00000000000000000001.log", "record");
     assert!(broker.import(NEVER).is_err() && undo(&broker.config, &crash_after(NEVER)).is_err());
+}
+
+fn broker_only(settings: &[(&str, &str)]) -> BrokerConfig {
+    let own = [
+        ("process.roles", "broker"),
+        ("node.id", "2"),
+        ("listeners", "PLAINTEXT://:9092"),
+        ("controller.listener.names", "CONTROLLER"),
+        ("controller.quorum.voters", VOTERS),
+        (
+            "authorizer.class.name",
+            "org.apache.kafka.metadata.authorizer.StandardAuthorizer",
+        ),
+    ];
+    let all = own.iter().chain(settings);
+    let all: Vec<_> = all
+        .map(|(key, value)| ((*key).to_owned(), (*value).to_owned()))
+        .collect();
+    ottla_offline::config::load(None, &all).unwrap()
+}
+
+#[test]
+fn all_nodes_must_agree_on_the_controller_listener() {
+    let secured = broker_only(&[
+        (
+            "listener.security.protocol.map",
+            "PLAINTEXT:PLAINTEXT,CONTROLLER:SASL_PLAINTEXT",
+        ),
+        ("sasl.mechanism.controller.protocol", "PLAIN"),
+        (
+            "listener.name.controller.plain.sasl.jaas.config",
+            "org.apache.kafka.common.security.plain.PlainLoginModule required username=a password=b;",
+        ),
+    ]);
+    assert_eq!(check_controller_login(&secured), None);
+    assert!(check_controller_login(&broker_only(&[])).is_some());
+
+    let mut broker = Broker::new();
+    broker.export.quorum = Quorum::of(&secured);
+    let error = broker.import(NEVER).unwrap_err().to_string();
+    assert!(
+        error.contains("CONTROLLER with SASL_PLAINTEXT and PLAIN"),
+        "{error}"
+    );
 }
