@@ -102,6 +102,41 @@ fn all_obstacles_are_listed_at_once() {
 }
 
 #[test]
+fn znodes_are_parsed_as_leniently_as_by_apache_kafka() {
+    let (image, findings) = convert(&[
+        ("/brokers/topics/empty", r#"{"version":1}"#),
+        (
+            "/brokers/topics/u",
+            "\u{feff}{\"partitions\":{},\"partitions\":{\"00\":[1]}}}\n",
+        ),
+        (
+            "/config/clients/%FF",
+            r#"{"config":{"request_percentage":"50d"}}"#,
+        ),
+        ("/config/topics/t", r#"{"config":null}"#),
+        ("/config/topics/u", "[]"),
+        (
+            "/config/users/u",
+            r#"{"config":{"SCRAM-SHA-256":"salt=AA,stored_key=AA,server_key=AA,iterations=4096"}}"#,
+        ),
+    ]);
+
+    assert!(findings.problems.is_empty(), "{findings:?}");
+    assert!(image.partition("u", 0).is_some() && image.topics.by_name("empty").is_none());
+}
+
+#[test]
+fn an_acl_with_an_invalid_escape_is_an_obstacle_with_its_correction() {
+    let acls =
+        r#"{"acls":[{"principal":"User:O=A\, B","permissionType":"Allow","operation":"Read","host":"*"}]}"#;
+    let problems = convert(&[("/kafka-acl/Topic/t", acls)]).1.problems;
+    let (_, corrected) = problems[0].split_once("setting it to ").unwrap();
+
+    let (image, _) = convert(&[("/kafka-acl/Topic/t", corrected)]);
+    assert_eq!(image.acls.values().next().unwrap().principal, r"User:O=A\, B");
+}
+
+#[test]
 fn features_of_other_distributions_are_obstacles() {
     for obstacle in [
         (

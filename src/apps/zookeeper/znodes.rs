@@ -129,6 +129,13 @@ impl Znodes {
     }
 }
 
+/// Parses JSON like Apache Kafka: a byte order mark and the text after the first value are ignored, and the last of equal keys counts.
 pub fn parse<T: DeserializeOwned>(znode: &Znode) -> Result<T> {
-    serde_json::from_slice(&znode.data).context("invalid content")
+    let data = znode
+        .data
+        .strip_prefix("\u{feff}".as_bytes())
+        .unwrap_or(&znode.data);
+    let value = serde_json::Value::deserialize(&mut serde_json::Deserializer::from_slice(data))
+        .context("Apache Kafka 2.4 and later ignore this znode. Correct or delete it with zookeeper-shell.sh; it is not valid JSON")?;
+    serde_json::from_value(value).context("invalid content")
 }

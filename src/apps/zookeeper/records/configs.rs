@@ -34,16 +34,15 @@ const QUOTAS: [&str; 5] = [
 
 type Values = BTreeMap<String, String>;
 
+/// Apache Kafka finds no settings in JSON of any other structure, so this type accepts all.
 #[derive(Default, Deserialize)]
-pub struct ConfigZnode {
-    #[serde(default)]
-    config: BTreeMap<String, serde_json::Value>,
-}
+pub struct ConfigZnode(serde_json::Value);
 
 impl ConfigZnode {
     /// Tools that write to ZooKeeper directly may store numbers and nulls.
     pub fn values(self) -> Values {
-        let values = self.config.into_iter().filter(|(_, value)| !value.is_null());
+        let config = self.0["config"].as_object().cloned().unwrap_or_default();
+        let values = config.into_iter().filter(|(_, value)| !value.is_null());
         values
             .map(|(key, value)| {
                 (
@@ -142,15 +141,20 @@ impl Conversion<'_> {
         for (kind, name) in names {
             entity.push(QuotaEntityRecord {
                 entity_type: (*kind).to_owned(),
-                entity_name: (*name != DEFAULT).then(|| url_decode(name)).transpose()?,
+                entity_name: (*name != DEFAULT).then(|| url_decode(name)),
             });
         }
         for (key, value) in values {
             if let ([("user", user)], true) = (names, key.starts_with("SCRAM-")) {
-                self.scram(url_decode(user)?, key, value)
+                self.scram(url_decode(user), key, value)
                     .with_context(|| key.clone())?;
             } else if QUOTAS.contains(&key.as_str()) {
-                let value = value.trim().parse().with_context(|| key.clone())?;
+                // Java accepts a suffix for the type of a number.
+                let value = value
+                    .trim()
+                    .trim_end_matches(['d', 'D', 'f', 'F'])
+                    .parse()
+                    .with_context(|| key.clone())?;
                 self.add(ClientQuotaRecord {
                     entity: entity.clone(),
                     key: key.clone(),

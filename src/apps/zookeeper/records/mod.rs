@@ -131,8 +131,8 @@ pub fn brokers_with_replicas(image: &Image) -> BTreeSet<i32> {
 }
 
 /// Names of users and clients are encoded as in the query of a URL.
-fn url_decode(text: &str) -> Result<String> {
-    Ok(percent_encoding::percent_decode_str(&text.replace('+', " "))
-        .decode_utf8()?
-        .into_owned())
+fn url_decode(text: &str) -> String {
+    percent_encoding::percent_decode_str(&text.replace('+', " "))
+        .decode_utf8_lossy()
+        .into_owned()
 }

@@ -2,8 +2,9 @@
 
 use std::collections::BTreeSet;
 
-use anyhow::{Context as _, Result, ensure};
-use base64::prelude::*;
+use anyhow::{Context as _, Result, anyhow, ensure};
+use base64::engine::{DecodePaddingMode, GeneralPurpose, GeneralPurposeConfig};
+use base64::{Engine as _, alphabet};
 use ottla_metadata::records::{AccessControlEntryRecord, DelegationTokenRecord, UserScramCredentialRecord};
 use ottla_peers::zookeeper::Znode;
 use serde::Deserialize;
@@ -48,6 +49,12 @@ const PERMISSIONS: Codes = (2, &["Deny", "Allow"]);
 const PATTERNS: Codes = (3, &["literal", "prefixed"]);
 const MECHANISMS: Codes = (1, &["SCRAM-SHA-256", "SCRAM-SHA-512"]);
 
+/// Java does not require the padding.
+const JAVA_BASE64: GeneralPurpose = GeneralPurpose::new(
+    &alphabet::STANDARD,
+    GeneralPurposeConfig::new().with_decode_padding_mode(DecodePaddingMode::Indifferent),
+);
+
 fn code((first, names): Codes, name: &str) -> Result<i8> {
     let found = (first..)
         .zip(names)
@@ -84,6 +91,21 @@ struct TokenZnode {
     expiry_timestamp: i64,
 }
 
+/// Releases before 1.0.1 did not escape the backslashes in a principal. The supported releases ignore all ACLs of such a znode, so
+/// importing them would change the permissions.
+fn parse_acls(znode: &Znode) -> Result<AclsZnode> {
+    parse(znode).map_err(|error| {
+        let escaped = String::from_utf8_lossy(&znode.data).replace('\\', "\\\\");
+        match serde_json::from_str::<AclsZnode>(&escaped) {
+            Ok(_) => anyhow!(
+                "an old release has written a backslash without an escape. Apache Kafka 2.4 and later ignore all ACLs in this znode, and \
+                 kafka-acls.sh cannot remove them. With zookeeper-shell.sh, delete the znode, or apply its ACLs by setting it to {escaped}"
+            ),
+            Err(_) => error,
+        }
+    })
+}
+
 impl Conversion<'_> {
     pub(super) fn literal_acls(&mut self, path: &str, znode: &Znode) -> Result<()> {
         self.acls(&format!("literal/{path}"), znode)
@@ -94,7 +116,7 @@ impl Conversion<'_> {
         let [pattern, resource, name] = Vec::from_iter(path.splitn(3, '/'))[..] else {
             return Ok(());
         };
-        for (index, acl) in parse::<AclsZnode>(znode)?.acls.into_iter().enumerate() {
+        for (index, acl) in parse_acls(znode)?.acls.into_iter().enumerate() {
             ensure!(
                 acl.principal.contains(':'),
                 "the principal {} has no type",
@@ -120,7 +142,7 @@ impl Conversion<'_> {
     }
 
     pub(super) fn scram(&mut self, name: String, mechanism: &str, credential: &str) -> Result<()> {
-        let bytes = |prefix| anyhow::Ok(BASE64_STANDARD.decode(field(credential, prefix)?)?.into());
+        let bytes = |prefix| anyhow::Ok(JAVA_BASE64.decode(field(credential, prefix)?)?.into());
         self.add(UserScramCredentialRecord {
             name,
             mechanism: code(MECHANISMS, mechanism)?,
@@ -134,13 +156,9 @@ impl Conversion<'_> {
     pub(super) fn token(&mut self, _: &str, znode: &Znode) -> Result<()> {
         let token: TokenZnode = parse(znode)?;
         self.add(DelegationTokenRecord {
-            owner: url_decode(&token.owner)?,
-            requester: url_decode(token.token_requester.as_ref().unwrap_or(&token.owner))?,
-            renewers: token
-                .renewers
-                .iter()
-                .map(|name| url_decode(name))
-                .collect::<Result<_>>()?,
+            owner: url_decode(&token.owner),
+            requester: url_decode(token.token_requester.as_ref().unwrap_or(&token.owner)),
+            renewers: token.renewers.iter().map(|name| url_decode(name)).collect(),
             issue_timestamp: token.issue_timestamp,
             max_timestamp: token.max_timestamp,
             expiration_timestamp: token.expiry_timestamp,

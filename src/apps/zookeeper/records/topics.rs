@@ -3,6 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use anyhow::{Context as _, Result, ensure};
+use ottla_base::Uuid;
 use ottla_base::ids::{DIRECTORY_MIGRATING, METADATA_TOPIC, uuid_from_string};
 use ottla_metadata::records::{PartitionRecord, TopicRecord};
 use ottla_peers::zookeeper::Znode;
@@ -12,12 +13,14 @@ use serde::de::IgnoredAny;
 use super::Conversion;
 use crate::znodes::parse;
 
-type Assignments = BTreeMap<i32, Vec<i32>>;
+/// Replicas by the number of the partition, which may have a sign or leading zeros.
+type Assignments = BTreeMap<String, Vec<i32>>;
 
 #[derive(Deserialize)]
 struct TopicZnode {
     /// Missing below `inter.broker.protocol.version` 2.8.
     topic_id: Option<String>,
+    #[serde(default)]
     partitions: Assignments,
     #[serde(default)]
     adding_replicas: Assignments,
@@ -57,7 +60,12 @@ impl Conversion<'_> {
             name != METADATA_TOPIC,
             "KRaft reserves this name. Delete the topic"
         );
-        let mut topic: TopicZnode = parse(znode)?;
+        let topic: TopicZnode = parse(znode)?;
+        if topic.partitions.is_empty() {
+            self.findings
+                .note(format!("topic {name} has no partitions, and is not imported"));
+            return Ok(());
+        }
         ensure!(
             topic.observers.values().all(Vec::is_empty),
             "Ottla does not support the observers of Confluent Server. Reassign the topic without them"
@@ -81,7 +89,17 @@ impl Conversion<'_> {
             name: name.to_owned(),
             topic_id,
         })?;
-        for ((partition_id, replicas), expected) in topic.partitions.into_iter().zip(0..) {
+        self.partitions(name, topic_id, topic)
+    }
+
+    fn partitions(&mut self, name: &str, topic_id: Uuid, mut topic: TopicZnode) -> Result<()> {
+        let mut partitions = BTreeMap::new();
+        for (key, replicas) in topic.partitions {
+            let partition_id: i32 = key.parse().with_context(|| format!("partition {key}"))?;
+            partitions.insert(partition_id, (key, replicas));
+        }
+
+        for ((partition_id, (key, replicas)), expected) in partitions.into_iter().zip(0..) {
             ensure!(partition_id == expected, "partition {expected} is missing");
             ensure!(
                 BTreeSet::from_iter(&replicas).len() == replicas.len(),
@@ -94,8 +112,8 @@ impl Conversion<'_> {
                 isr: replicas.clone(),
                 directories: vec![DIRECTORY_MIGRATING; replicas.len()],
                 replicas,
-                adding_replicas: topic.adding_replicas.remove(&partition_id).unwrap_or_default(),
-                removing_replicas: topic.removing_replicas.remove(&partition_id).unwrap_or_default(),
+                adding_replicas: topic.adding_replicas.remove(&key).unwrap_or_default(),
+                removing_replicas: topic.removing_replicas.remove(&key).unwrap_or_default(),
                 leader: -1,
                 leader_epoch: 0,
                 partition_epoch: 0,
@@ -116,10 +134,11 @@ impl Conversion<'_> {
         {
             let state: StateZnode =
                 parse(znode).with_context(|| format!("state of partition {partition_id}"))?;
+            let mut seen = BTreeSet::new();
             record.isr = state
                 .isr
                 .into_iter()
-                .filter(|id| record.replicas.contains(id))
+                .filter(|id| record.replicas.contains(id) && seen.insert(*id))
                 .collect();
             record.leader_recovery_state = state.leader_recovery_state;
             record.leader_epoch = state.leader_epoch.saturating_add(1);
