@@ -1,5 +1,7 @@
 //! Tests of `ottla check`: it reports every refusal of a start, and what keeps a secured cluster from forming.
 
+mod refusals;
+
 use std::collections::BTreeMap;
 use std::fs;
 use std::net::TcpListener;

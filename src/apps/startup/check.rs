@@ -12,7 +12,7 @@ use std::time::Duration;
 
 use nix::unistd::{AccessFlags, access};
 use ottla_broker::{Listening, Preflight};
-use ottla_config::{Address, BrokerConfig, Listener, Settings as _, keys};
+use ottla_config::{Address, BrokerConfig, ClientConfig, Listener, Settings as _, keys};
 use ottla_monitoring::metrics::Catalog;
 use ottla_offline::config;
 use ottla_offline::system_error::explain;
@@ -86,7 +86,11 @@ impl Findings {
 
     fn of_queries(arguments: &Serve, files: &[PathBuf]) -> Self {
         let mut findings = Self::default();
-        match arguments.load(&arguments.container()) {
+        let loaded = match metrics_of_zookeeper_broker(arguments) {
+            Some(settings) => config::load(None, &settings),
+            None => arguments.load(&arguments.container()),
+        };
+        match loaded {
             Ok(config) => findings.add_metrics(&config, files),
             Err(error) => error
                 .problems
@@ -289,6 +293,24 @@ impl Findings {
             }
         }
     }
+}
+
+/// Returns the settings of the metrics if the file belongs to a broker that uses ZooKeeper. Its queries are checked before the import.
+fn metrics_of_zookeeper_broker(arguments: &Serve) -> Option<Vec<(String, String)>> {
+    let environment = |name: &str| std::env::var(name).ok();
+    let old = ClientConfig::load(Some(arguments.file()?), arguments.overrides(), &environment).ok()?;
+    if old.get("zookeeper.connect").is_none() || old.get("process.roles").is_some() {
+        return None;
+    }
+
+    let names = [
+        keys::OTTLA_METRICS_ALLOWLIST.name(),
+        keys::OTTLA_METRICS_EXPORTER_FILE.name(),
+        keys::OTTLA_METRICS_EXPORTER_VERSION.name(),
+        keys::OTTLA_METRICS_NAMES.name(),
+    ];
+    let setting = |name: &str| Some((name.to_owned(), old.get(name)?.to_owned()));
+    Some(names.into_iter().filter_map(setting).collect())
 }
 
 /// Returns whether no partition in the directory has a log segment, as is the case directly after formatting.

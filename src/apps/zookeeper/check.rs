@@ -15,7 +15,7 @@ use ottla_config::{ANONYMOUS, Address, AuthorizerSettings, BrokerConfig, Effecti
 use ottla_metadata::Image;
 use serde::Deserialize;
 
-use crate::findings::Findings;
+use crate::findings::{Findings, abbreviated};
 use crate::import::Import;
 use crate::new_config::{MARKER, NewConfig, endpoint, voter_list};
 use crate::old_broker::{self, OldBroker};
@@ -69,15 +69,13 @@ impl Check {
             is_broker || !(used.contains(&node_id) || brokers.contains_key(&node_id)),
             "a broker has the id {node_id}"
         );
-        let absent: Vec<_> = used.iter().filter(|id| !brokers.contains_key(id)).collect();
+        let absent: Vec<_> = used.into_iter().filter(|id| !brokers.contains_key(id)).collect();
         if !absent.is_empty() {
             ensure!(
                 !self.controllers.is_empty(),
                 "the brokers {absent:?} are not running. Start them, or choose the controllers with --controllers"
             );
-            findings.note(format!(
-                "the brokers {absent:?} have replicas, but are not running. They also need the import"
-            ));
+            note_absent_brokers(&absent, &image, &mut findings);
         }
 
         let mut config = NewConfig::new(&fs::read(&self.old.path)?, &self.old.overrides, old)?;
@@ -134,6 +132,26 @@ impl Check {
             writeln!(std::io::stdout(), "{}", config.changes().join("\n"))?;
         }
         Ok(path)
+    }
+}
+
+pub fn note_absent_brokers(absent: &[i32], image: &Image, findings: &mut Findings) {
+    findings.note(format!(
+        "the brokers {absent:?} have replicas, but are not running. Import those that will return. If one is gone, move its replicas \
+         after the start: ottla broker decommission ID"
+    ));
+
+    let mut offline = Vec::new();
+    for topic in image.topics.iter() {
+        let partitions = topic.partitions.iter();
+        let without_leader = partitions.filter(|(_, state)| state.isr.iter().all(|id| absent.contains(id)));
+        offline.extend(without_leader.map(|(index, _)| format!("{}-{index}", topic.name)));
+    }
+    if !offline.is_empty() {
+        findings.note(format!(
+            "only these brokers are in sync for {}. These partitions stay offline until one returns, or until an unclean election",
+            abbreviated(&offline)
+        ));
     }
 }
 

@@ -27,6 +27,12 @@ impl Findings {
         }
     }
 
+    /// Returns whether the znode at this path could not be converted.
+    pub fn has_problem_at(&self, path: &str) -> bool {
+        let prefix = format!("{path}:");
+        self.problems.iter().any(|problem| problem.starts_with(&prefix))
+    }
+
     pub fn passed<T>(&mut self, result: Result<T>) -> Option<T> {
         result.map_err(|error| self.problem(error)).ok()
     }
@@ -43,5 +49,14 @@ impl Findings {
             "solve each problem, and run this command again. The cluster is unchanged"
         );
         Ok(())
+    }
+}
+
+/// Joins the first items of a list, and counts the others.
+pub fn abbreviated(items: &[String]) -> String {
+    const SHOWN_MAX: usize = 10;
+    match items.split_at_checked(SHOWN_MAX) {
+        Some((shown, others @ [_, ..])) => format!("{} and {} more", shown.join(", "), others.len()),
+        _ => items.join(", "),
     }
 }

@@ -67,10 +67,12 @@ impl PartitionDirs<'_> {
             .partition(&partition.topic, partition.partition)
             .filter(|state| state.replicas.contains(&self.node_id));
         let Some((topic, state)) = self.image.topics.by_name(&partition.topic).zip(state) else {
-            findings.note(format!(
-                "{} is not assigned to this broker. The first start renames it to *-stray",
-                path.display()
-            ));
+            if !findings.has_problem_at(&format!("/brokers/topics/{}", partition.topic)) {
+                findings.note(format!(
+                    "{} is not assigned to this broker. The first start renames it to *-stray",
+                    path.display()
+                ));
+            }
             return Ok(None);
         };
         // The exported epoch is one higher than that in ZooKeeper.

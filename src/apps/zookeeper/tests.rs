@@ -15,10 +15,10 @@ use ottla_peers::zookeeper::Znode;
 use ottla_storage::disk::{Disk, DiskOp, Faults};
 use tempfile::TempDir;
 
-use crate::check::check_controller_login;
+use crate::check::{check_controller_login, note_absent_brokers};
 use crate::export::{Export, Quorum};
 use crate::findings::Findings;
-use crate::import::{import, undo};
+use crate::import::{Import, import, undo};
 use crate::new_config::NewConfig;
 use crate::records::Conversion;
 use crate::znodes::Znodes;
@@ -78,7 +78,10 @@ fn partitions_continue_with_their_isr_in_the_next_epoch() {
 fn all_obstacles_are_listed_at_once() {
     let obstacles = [
         ("/migration", "{}"),
-        ("/admin/reassign_partitions", "{}"),
+        (
+            "/admin/reassign_partitions",
+            r#"{"partitions":[{"topic":"t","partition":0,"replicas":[9]}]}"#,
+        ),
         ("/brokers/topics/gap", r#"{"partitions":{"1":[1]}}"#),
         (
             "/config/brokers/<default>",
@@ -99,6 +102,7 @@ fn all_obstacles_are_listed_at_once() {
         .map(|problem| problem.split(':').next().unwrap())
         .collect();
     assert_eq!(paths, obstacles.map(|(path, _)| path));
+    assert!(problems[1].contains("t-0 to [9]"), "{problems:?}");
 }
 
 #[test]
@@ -386,4 +390,26 @@ fn all_nodes_must_agree_on_the_controller_listener() {
         error.contains("CONTROLLER with SASL_PLAINTEXT and PLAIN"),
         "{error}"
     );
+}
+
+#[test]
+fn the_partitions_that_depend_on_an_absent_broker_are_named() {
+    let (image, mut findings) = convert(&[]);
+    note_absent_brokers(&[1], &image, &mut findings);
+
+    let notes = findings.notes.concat();
+    assert!(
+        notes.contains("decommission") && notes.contains("for t-0."),
+        "{notes}"
+    );
+}
+
+#[test]
+fn the_directories_of_a_topic_with_a_problem_are_no_strays() {
+    let (image, mut findings) = convert(&[("/brokers/topics/t", r#"{"partitions":{"0":[1,1,2],"1":[1]}}"#)]);
+    let broker = Broker::new();
+    Import::plan(&broker.config, "c", &image, None, &mut findings);
+
+    assert_eq!(findings.problems.len(), 1);
+    assert!(!findings.notes.concat().contains("stray"), "{findings:?}");
 }

@@ -17,7 +17,7 @@ use serde::Deserialize;
 use sha2::{Digest as _, Sha256};
 
 pub use self::configs::{ConfigZnode, LISTENER_KEYS, UNCLEAN_ELECTION, UNCLEAN_ELECTION_RISK};
-use crate::findings::Findings;
+use crate::findings::{Findings, abbreviated};
 use crate::znodes::{CONSUMERS, Znodes};
 
 /// 3.9-IV0, so that Apache Kafka 3.9 and 4 can take over.
@@ -65,14 +65,42 @@ impl<'a> Conversion<'a> {
                 "/migration: a live migration to KRaft has started. Finalize it, or roll it back and delete this znode",
             );
         }
-        if self.znodes.get("/admin/reassign_partitions").is_some() {
-            self.findings.problem("/admin/reassign_partitions: a reassignment with --zookeeper is in progress. Let Apache Kafka complete it");
-        }
+        self.check_reassignment();
         let groups: Vec<_> = self.znodes.below(CONSUMERS).map(|(group, _)| group).collect();
         if !groups.is_empty() {
             self.findings.note(format!(
                 "these groups use ZooKeeper directly and stop working; their offsets are not imported: {}",
                 groups.join(", ")
+            ));
+        }
+    }
+
+    fn check_reassignment(&mut self) {
+        const PATH: &str = "/admin/reassign_partitions";
+        #[derive(Deserialize)]
+        struct Reassignment {
+            partitions: Vec<Move>,
+        }
+        #[derive(Deserialize)]
+        struct Move {
+            topic: String,
+            partition: i32,
+            replicas: Vec<i32>,
+        }
+
+        // Apache Kafka ignores a znode that it cannot parse.
+        let reassignment = self.znodes.json::<Reassignment>(PATH).ok().flatten();
+        let moves = reassignment
+            .into_iter()
+            .flat_map(|reassignment| reassignment.partitions);
+        let moves: Vec<_> = moves
+            .map(|one| format!("{}-{} to {:?}", one.topic, one.partition, one.replicas))
+            .collect();
+        if !moves.is_empty() {
+            self.findings.problem(format!(
+                "{PATH}: a reassignment with --zookeeper is moving {}. It completes only if all these brokers run. Otherwise, delete this \
+                 znode with zookeeper-shell.sh, and cancel the started moves with kafka-reassign-partitions.sh --cancel, also after the import",
+                abbreviated(&moves)
             ));
         }
     }
