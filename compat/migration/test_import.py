@@ -2,6 +2,7 @@
 
 import json
 import os
+import re
 import shutil
 import subprocess
 import time
@@ -187,6 +188,40 @@ def test_old_export_and_missing_broker(ctx):
     node.stop()
     shutil.rmtree(node.data_dir / "__cluster_metadata-0")
     assert "already run with KRaft" in node.zookeeper("import", "--undo", node.new_config, rc=1).err
+
+
+@pytest.mark.slow
+def test_rebuilt_znodes(ctx):
+    """The leader epochs of a log go from 51 back to 0. The check names the epoch for the export, and a crash changes no batch."""
+    zookeeper = ZooKeeper(ctx, "3.9")
+    node, export = Node(ctx, "3.9", zookeeper, 1, {"rsm.config.storage.azure.sas.token": "hush"}), ctx.work_dir / "cluster.export"
+    partitions = "/kafka/main/brokers/topics/t/partitions"
+    state = '{"controller_epoch":1,"leader":1,"version":1,"leader_epoch":51,"isr":[1]}'
+    for command in (["set", f"{partitions}/0/state", state], ["deleteall", partitions], None):
+        start([node])
+        ctx.produce("t", ["old"], broker=node)
+        if command:
+            node.stop()
+            ctx.sh(*program("org.apache.zookeeper.ZooKeeperMain", "-server", zookeeper.address, *command))
+
+    checking = ("check", node.old_config, "--controllers", f"1@{node.controller}")
+    printed = node.zookeeper(*checking)
+    assert "added    node.id" in printed.out and "hush" not in printed.out + printed.err
+    (epoch,) = re.findall(r"--min-leader-epoch (\d+)", printed.err)
+    node.zookeeper(*checking, "--output", node.new_config)
+    node.stop()
+    node.zookeeper("export", node.old_config, node.new_config, "--output", export, "--min-leader-epoch", epoch)
+    node.zookeeper("import", export, node.new_config)
+
+    (segment,) = node.work_dir.glob("*/t-0/*.log")
+    original = segment.read_bytes()
+    node.kind, node.config = "ottla", node.new_config
+    start([node])
+    node.kill9()
+    start([node])
+    ctx.produce("t", ["new"], broker=node)
+    assert ctx.read("t", broker=node) == [("null", "old")] * 3 + [("null", "new")]
+    assert segment.read_bytes().startswith(original)
 
 
 @pytest.mark.slow

@@ -59,7 +59,7 @@ impl Check {
             image,
             undecoded,
             ..
-        } = Conversion::run(&znodes, &secrets, &mut findings)?;
+        } = Conversion::run(&znodes, &secrets, self.old.min_leader_epoch, &mut findings)?;
         let (brokers, used) = (registrations(&znodes)?, brokers_with_replicas(&image));
         for id in undecoded.intersection(&used) {
             findings.note(format!("broker {id} has another password.encoder.secret. The export needs its file: --secret-from FILE"));

@@ -40,6 +40,7 @@ impl ExportOptions {
             let other = OldBroker {
                 path,
                 overrides: Vec::new(),
+                min_leader_epoch: 0,
             };
             secrets.extend(old_broker::secrets(&other.load()?));
         }
@@ -69,7 +70,7 @@ impl ExportOptions {
             image,
             undecoded,
             ..
-        } = Conversion::run(&znodes, &secrets, &mut findings)?;
+        } = Conversion::run(&znodes, &secrets, self.old.min_leader_epoch, &mut findings)?;
         findings.add_vendor_refusals(&new);
         for (id, _) in znodes.below(BROKERS) {
             findings.problem(format!(

@@ -15,6 +15,9 @@ pub struct OldBroker {
     /// Override a setting from that file.
     #[arg(long = "override", value_name = "KEY=VALUE", value_parser = parse_override)]
     pub overrides: Vec<(String, String)>,
+    /// Start all partitions at least in this leader epoch. The check says if that is necessary.
+    #[arg(long, value_name = "EPOCH", default_value_t = 0, value_parser = clap::value_parser!(i32).range(0..=1_000_000_000))]
+    pub min_leader_epoch: i32,
 }
 
 impl OldBroker {

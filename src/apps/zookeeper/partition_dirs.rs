@@ -1,13 +1,15 @@
-//! Compares the partition directories of a broker with the metadata from ZooKeeper. No segment is read.
+//! Compares the partition directories of a broker with the metadata from ZooKeeper. Only a log whose leader epochs may have been
+//! reset is read.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::fs;
-use std::path::Path;
+use std::fs::{self, File};
+use std::path::{Path, PathBuf};
 
 use anyhow::{Context as _, Result, bail, ensure};
 use ottla_base::ids::METADATA_TOPIC;
 use ottla_base::{TopicPartition, Uuid};
 use ottla_metadata::Image;
+use ottla_storage::batch_iter::BatchIter;
 use ottla_storage::names::{PartitionDirName, file_name};
 use ottla_storage::{partition_metadata, read_topic_id};
 
@@ -76,15 +78,20 @@ impl PartitionDirs<'_> {
             return Ok(None);
         };
         // The exported epoch is one higher than that in ZooKeeper.
-        if let Some(epoch) = last_leader_epoch(path).filter(|epoch| *epoch >= state.leader_epoch) {
+        let epochs = checkpointed_epochs(path);
+        if let Some((epoch, _)) = epochs.last().filter(|(epoch, _)| *epoch >= state.leader_epoch) {
             let cause = if self.is_stopped {
                 "Export again if the cluster has run since the export"
             } else {
                 "Repeat the check if a leader has just changed"
             };
             bail!(
-                "the log has leader epoch {epoch}, which ZooKeeper had not reached. {cause}. If it is left from a deleted topic, move it away"
+                "the log has leader epoch {epoch}, which ZooKeeper had not reached. {cause}. If it is left from a deleted topic, move it \
+                 away. If its znodes were rebuilt, pass --min-leader-epoch with a higher epoch to the check and the export"
             );
+        }
+        if let Some((_, start_offset)) = epochs.first() {
+            note_epoch_reset(path, *start_offset, state.leader_epoch, findings);
         }
         let is_empty =
             fs::metadata(path.join(partition_metadata::FILE_NAME)).is_ok_and(|file| file.len() == 0);
@@ -118,8 +125,44 @@ impl PartitionDirs<'_> {
     }
 }
 
-/// Returns `None` for a missing or damaged checkpoint, which the broker rebuilds.
-fn last_leader_epoch(dir: &Path) -> Option<i32> {
-    let text = fs::read_to_string(dir.join("leader-epoch-checkpoint")).ok()?;
-    text.lines().last()?.split_once(' ')?.0.parse().ok()
+/// Returns the epochs with their start offsets. The list is empty for a missing checkpoint, which the broker rebuilds.
+fn checkpointed_epochs(dir: &Path) -> Vec<(i32, i64)> {
+    let text = fs::read_to_string(dir.join("leader-epoch-checkpoint")).unwrap_or_default();
+    let entries = text.lines().filter_map(|line| line.split_once(' '));
+    entries
+        .filter_map(|(epoch, offset)| epoch.parse().ok().zip(offset.parse().ok()))
+        .collect()
+}
+
+/// Notes a batch before the checkpointed epochs whose epoch the partition has not reached.
+fn note_epoch_reset(dir: &Path, first_cached_offset: i64, leader_epoch: i32, findings: &mut Findings) {
+    if let Some(epoch) = highest_epoch_before(dir, first_cached_offset).filter(|epoch| *epoch >= leader_epoch)
+    {
+        findings.note(format!(
+            "{} has leader epoch {epoch} from before its znodes were rebuilt, so new replicas cannot copy it. Export with \
+             --min-leader-epoch {}, or the highest such value of all brokers",
+            dir.display(),
+            epoch.saturating_add(1)
+        ));
+    }
+}
+
+/// Returns the highest epoch of the batches before `end_offset`. The checkpoint of an ordinary log starts with its first segment, so
+/// little is read. Unreadable segments are skipped, because the running broker may delete them.
+fn highest_epoch_before(dir: &Path, end_offset: i64) -> Option<i32> {
+    let highest_in = |path: PathBuf| {
+        let base_offset: i64 = file_name(&path).strip_suffix(".log")?.parse().ok()?;
+        let file = (base_offset < end_offset).then(|| File::open(&path).ok())??;
+        let mut batches = BatchIter::headers(&file, 0, file.metadata().ok()?.len());
+
+        std::iter::from_fn(|| batches.next_header()?.ok())
+            .take_while(|found| found.first_offset() < end_offset)
+            .map(|found| found.batch.leader_epoch())
+            .max()
+    };
+    fs::read_dir(dir)
+        .ok()?
+        .flatten()
+        .filter_map(|entry| highest_in(entry.path()))
+        .max()
 }

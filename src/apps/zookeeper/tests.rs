@@ -12,6 +12,7 @@ use ottla_config::{BrokerConfig, ClientConfig, properties};
 use ottla_metadata::Image;
 use ottla_metadata::image::ConfigResource;
 use ottla_peers::zookeeper::Znode;
+use ottla_storage::batch::{BatchBuilder, BatchOptions};
 use ottla_storage::disk::{Disk, DiskOp, Faults};
 use tempfile::TempDir;
 
@@ -39,6 +40,10 @@ const CLUSTER: [(&str, &str); 5] = [
 ];
 
 fn convert(more: &[(&str, &str)]) -> (Image, Findings) {
+    convert_from_epoch(0, more)
+}
+
+fn convert_from_epoch(min_leader_epoch: i32, more: &[(&str, &str)]) -> (Image, Findings) {
     let znode = |&(path, text): &(&str, &str)| {
         (
             path.to_owned(),
@@ -54,7 +59,9 @@ fn convert(more: &[(&str, &str)]) -> (Image, Findings) {
     };
     let mut findings = Findings::default();
     (
-        Conversion::run(&znodes, &[], &mut findings).unwrap().image,
+        Conversion::run(&znodes, &[], min_leader_epoch, &mut findings)
+            .unwrap()
+            .image,
         findings,
     )
 }
@@ -412,4 +419,30 @@ fn the_directories_of_a_topic_with_a_problem_are_no_strays() {
 
     assert_eq!(findings.problems.len(), 1);
     assert!(!findings.notes.concat().contains("stray"), "{findings:?}");
+}
+
+#[test]
+fn an_epoch_from_before_a_reset_is_noted_until_the_epochs_are_raised() {
+    let mut batch = BatchBuilder::new(BatchOptions {
+        leader_epoch: 51,
+        ..BatchOptions::default()
+    });
+    batch.append(0, None, None, &[]);
+    let broker = Broker::new();
+    fs::write(
+        broker.root.path().join("a/t-0/00000000000000000000.log"),
+        batch.build(),
+    )
+    .unwrap();
+    broker.write("a/t-0/leader-epoch-checkpoint", "0\n1\n0 1\n");
+
+    for (min_leader_epoch, is_noted) in [(0, true), (52, false)] {
+        let (image, mut findings) = convert_from_epoch(min_leader_epoch, &[]);
+        Import::plan(&broker.config, "c", &image, None, &mut findings);
+        assert_eq!(
+            findings.notes.concat().contains("--min-leader-epoch 52"),
+            is_noted
+        );
+        assert!(findings.problems.is_empty(), "{findings:?}");
+    }
 }

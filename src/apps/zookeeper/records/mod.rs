@@ -30,18 +30,25 @@ pub struct Conversion<'a> {
     pub undecoded: BTreeSet<i32>,
     znodes: &'a Znodes,
     secrets: &'a [String],
+    min_leader_epoch: i32,
     findings: &'a mut Findings,
 }
 
 impl<'a> Conversion<'a> {
     /// The image is incomplete if a problem was added to `findings`. `secrets` are values of `password.encoder.secret`.
-    pub fn run(znodes: &'a Znodes, secrets: &'a [String], findings: &'a mut Findings) -> Result<Self> {
+    pub fn run(
+        znodes: &'a Znodes,
+        secrets: &'a [String],
+        min_leader_epoch: i32,
+        findings: &'a mut Findings,
+    ) -> Result<Self> {
         let mut this = Self {
             cluster_id: znodes.cluster_id()?,
             image: Image::empty(),
             undecoded: BTreeSet::new(),
             znodes,
             secrets,
+            min_leader_epoch,
             findings,
         };
         this.check_state();

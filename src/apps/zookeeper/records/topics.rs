@@ -141,7 +141,7 @@ impl Conversion<'_> {
                 .filter(|id| record.replicas.contains(id) && seen.insert(*id))
                 .collect();
             record.leader_recovery_state = state.leader_recovery_state;
-            record.leader_epoch = state.leader_epoch.saturating_add(1);
+            record.leader_epoch = state.leader_epoch.saturating_add(1).max(self.min_leader_epoch);
             record.partition_epoch = znode.version.saturating_add(1);
         }
         if record.isr.is_empty() {
