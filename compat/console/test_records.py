@@ -91,9 +91,10 @@ def test_tombstones_reach_their_keys(node, visitor, records, prefix):
     before = node.state(by_console)
     for number, record in enumerate(records):
         partition = dict(before.keys())[record["key"] if prefix else record["key"].decode()]
-        result = apply(visitor, "produce-record", topic=by_console, key={"text": f"{prefix}{number}"})
+        key, encoding = f"{prefix}{number}", "text" if prefix else "int64"
+        result = apply(visitor, "produce-record", topic=by_console, key={"text": key, "encoding": encoding}, partitioner="crc32")
         assert f"to partition {partition} of" in result["summary"]
-        node.ottla("produce", by_command, "-k", f"{prefix}{number}", "--tombstone", *([] if prefix else ["--key-encoding=int64"]))
+        node.ottla("produce", by_command, "-k", key, "--tombstone", "--key-encoding", encoding, "--partitioner", "crc32")
     assert node.state(by_console) == node.state(by_command) == dict.fromkeys(before)
 
 
@@ -101,75 +102,22 @@ def test_tombstones_reach_their_keys(node, visitor, records, prefix):
 def test_copies_and_lines_replace_their_keys(node, visitor):
     source, target = node.topic([{**record, "value": "copy"} for record in CUSTOMERS]), node.topic(CUSTOMERS, *COMPACTED)
     before = node.state(target)
-    apply(visitor, "send-again", topic=source, to=target, records=[{"partition": 0, "offset": str(offset)} for offset in range(20)])
+    apply(visitor, "send-again", topic=source, to=target, partitioner="crc32", records=[{"partition": 0, "offset": str(offset)} for offset in range(20)])
     assert node.state(target) == dict.fromkeys(before, "copy")
-    node.ottla("produce", target, "-K", ":", input="".join(f"{key}:line\n" for key, _ in before))
+    node.ottla("produce", target, "-K", ":", "--partitioner", "crc32", input="".join(f"{key}:line\n" for key, _ in before))
     assert node.state(target) == dict.fromkeys(before, "line")
 
 
-@pytest.mark.ci
-def test_only_the_previewed_partition_is_written(node, visitor):
-    topic = node.topic([{"key": "a", "value": "old", "partition": 1}], *COMPACTED)
-    change = {"topic": topic, "key": {"text": "a"}}
-    assert "may remain in partition 1" in str(preview(visitor, "produce-record", **change, partition=0))
-    assert "deletes nothing" in str(preview(visitor, "produce-record", topic=topic, key={"text": "b"}))
-    seen = preview(visitor, "produce-record", **change)
-    node.write(topic, [{"key": "a", "value": "new", "partition": 2}])
-    assert apply(visitor, "produce-record", seen, **change)["code"] == "conflict"
-    assert node.state(topic) == {("a", 1): "old", ("a", 2): "new"}
-
-
-@pytest.mark.ci
-def test_the_command_does_not_guess_a_tombstone(node):
-    topic = node.topic([{**NUMBERS[17], "partition": partition} for partition in (1, 4)], *COMPACTED)
-    before, delete = node.state(topic), ("produce", topic, "-k", "17", "--tombstone")
-    assert "--key-encoding" in node.ottla(*delete, "-p", 1, rc=1).err
-    assert "partitions 1, 4" in node.ottla(*delete, "--key-encoding=int64", rc=1).err
-    assert node.state(topic) == before
-    assert "other partitions: 4" in node.ottla(*delete, "--key-encoding=int64", "-p", 1).err
-    node.ottla(*delete, "--key-encoding=int64", "--yes")
-    assert node.state(topic) == dict.fromkeys(before)
-    assert node.ottla("produce", topic, "--json", input='{"key":17,"value":null}\n' * 2).err.count("tombstones in the input") == 1
-    assert "not compacted" in node.ottla("produce", node.topic([]), "-k", "a", "--tombstone").err
-
-
-@pytest.mark.ci
-def test_a_value_follows_only_live_values_of_a_compacted_topic(node, visitor):
-    records = [{"key": "a", "value": "live", "partition": 1}, {"key": "a", "value": "stray", "partition": 2}, {"key": "a", "partition": 2}]
-    topic, change = node.topic(records, *COMPACTED), {"key": {"text": "a"}, "value": {"text": "new"}}
-    node.write(topic, [{"key": "a", "value": "aborted", "partition": 3}], topic)
-    # A new producer with the same transactional id aborts the transaction.
-    node.write(topic, [], topic)
-    seen = preview(visitor, "produce-record", topic=topic, **change)
-    assert "partition 1 of" in seen["summary"] and "replaces the current value" in str(seen)
-    busy = node.topic(records, "--partitions", 6)
-    seen = preview(visitor, "produce-record", topic=busy, **change)
-    node.write(busy, [{"key": "a", "value": "newer", "partition": 5}])
-    assert apply(visitor, "produce-record", seen, topic=busy, **change)["summary"] == seen["summary"]
-
-
-def test_a_key_beyond_the_lookup(node, visitor):
-    """The topic follows no default partitioner, so the console does not guess."""
-    large = [{"key": f"k{number}", "value": "x" * 2**20, "partition": 5} for number in range(100)]
-    small = [{**record, "partition": 5} for record in CUSTOMERS]
-    change = {"topic": node.topic(small + large, *COMPACTED), "key": {"text": "customer-0"}}
-    assert "Enter the partition" in preview(visitor, "produce-record", **change)["message"]
-    copy = {"topic": node.topic([{"key": "customer-0"}]), "to": change["topic"], "records": [{"partition": 0, "offset": "0"}]}
-    assert "enter the partition" in preview(visitor, "send-again", **copy)["message"]
-    known = preview(visitor, "produce-record", **change, key_seen_in=5)
-    assert "partition 5 of" in known["summary"] and "Not all records were searched" in str(known)
-
-
 @at_both_widths
-def test_delete_a_key_of_two_partitions(node, visitor, inspect):
+def test_delete_a_key_in_its_partition(node, visitor, inspect):
     topic = node.topic([{**NUMBERS[17], "partition": partition} for partition in (1, 4)], *COMPACTED)
     visitor.open(route("topics", topic) + "?partition=4&offset=0")
     visitor.button("Delete this key").click()
     visitor.page.get_by_label("to confirm").fill(topic)
     expect(visitor.dialog.last).to_contain_text("| OTTLA_BROKERS=")
     inspect("delete")
-    visitor.apply("Delete the key", "partitions 1, 4")
-    assert list(node.state(topic).values()) == [None, None]
+    visitor.apply("Delete the key", "partition 4 of")
+    assert {partition: value for (_, partition), value in node.state(topic).items()} == {1: "old", 4: None}
 
 
 @at_both_widths

@@ -7,6 +7,7 @@ mod expressions;
 mod hints;
 mod maintenance;
 mod metadata;
+mod partitioners;
 pub mod schemas;
 mod scrub;
 mod terminal;

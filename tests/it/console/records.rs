@@ -363,6 +363,36 @@ fn copies_to_a_compacted_topic_need_its_name() {
 }
 
 #[test]
+fn only_the_chosen_partitioner_places_a_key() {
+    let node = Node::start_with(&[HERE]);
+    let mut page = Browser::open(&node);
+    let table = json!({"topic": "table", "partitions": 6, "settings": {"cleanup.policy": "compact"}});
+    page.change("create-topic/apply", &table).json();
+    let source = create_topic(&mut node.client(), "source");
+    let keyed = batch_of(&["a"], |record| record.key = Some(Bytes::from_static(b"a")));
+    produce(&mut node.client(), &source, keyed);
+    // The Java client writes this key to partition 4, and librdkafka to partition 3.
+    shell(&node, "ottla produce table -k a -p 3 old");
+
+    let tombstone = json!({"topic": "table", "key": {"text": "a"}});
+    let copy = json!({"topic": "source", "to": "table", "records": [{"partition": 0, "offset": "0"}]});
+    for (name, mut change) in [
+        ("produce-record/preview", tombstone),
+        ("send-again/preview", copy),
+    ] {
+        let preview = page.change(name, &change).body;
+        assert!(
+            preview.contains("--partition=4") && preview.contains("librdkafka"),
+            "{preview}"
+        );
+
+        change["partitioner"] = json!("crc32");
+        let preview = page.change(name, &change).body;
+        assert!(preview.contains("--partition=3"), "{preview}");
+    }
+}
+
+#[test]
 fn a_tail_sends_only_new_matches() {
     let node = Node::start_with(&[HERE]);
     let topic = create_topic(&mut node.client(), "t");

@@ -16,6 +16,7 @@ use ottla_base::{ErrorCode, Uuid};
 use ottla_client::producer::{Completed, Record, TopicWriter};
 use ottla_client::signals::Signals;
 use ottla_client::{Client, ClientError, Producer, ProducerSettings};
+use ottla_client_operations::records::Partitioner;
 use ottla_config::ClientConfig;
 use signal_hook::consts::{SIGINT, SIGTERM};
 use tokio::sync::Mutex;
@@ -29,7 +30,7 @@ use super::record_format::unescape;
 use super::record_input::{InputFormat, InputRecord, Notation};
 use super::{CommandError, Connection};
 use encoding::{Encoders, EncodingOptions};
-use placement::{KeyEncoding, Placement};
+use placement::{KeyEncoding, PartitionerName};
 use progress::Progress;
 
 /// Time that the command waits for the broker after a signal.
@@ -75,23 +76,22 @@ pub struct Produce {
     /// Header of the records. Can be repeated.
     #[arg(short = 'H', long = "header", value_name = "KEY=VALUE", value_parser = header)]
     headers: Vec<(String, String)>,
-    /// Partition for the records. Default: the one that the Java client selects for the key. In a compacted topic, the
-    /// existing records determine the partition.
+    /// Partition for the records. Default: the one that the partitioner selects for the key.
     #[arg(short = 'p', long)]
     partition: Option<i32>,
+    /// Hash function that selects the partition of a key. Use that of the topic's other producers. Default: murmur2.
+    #[arg(long, value_name = "NAME", conflicts_with = "partition")]
+    partitioner: Option<PartitionerName>,
     /// Write each record to the partition that its JSON line names, instead of the one that the key selects.
     #[arg(long, requires = "json", conflicts_with = "partition")]
     keep_partitions: bool,
     /// Give the records the current time, instead of the timestamps in their JSON lines.
     #[arg(long, requires = "json")]
     new_timestamps: bool,
-    /// Write a record without a value, which deletes the key from a compacted topic. It goes to the partition that
-    /// has the key.
+    /// Write a record without a value, which deletes the key from a compacted topic. It needs the partition and the
+    /// encoding that the key has there.
     #[arg(long, requires = "key", conflicts_with_all = ["values", "file", "json", "key_separator"])]
     tombstone: bool,
-    /// If several partitions have the key, write the tombstone to all of them.
-    #[arg(short = 'y', long, requires = "tombstone")]
-    yes: bool,
     /// Write all records in one transaction: after an error or Ctrl-C, consumers see none of them. Brokers abort it after
     /// 60 s; -X transaction.timeout.ms=900000 allows more time.
     #[arg(long)]
@@ -133,7 +133,6 @@ struct Writer {
     producer: Arc<Producer<()>>,
     topic: TopicWriter<()>,
     encoders: Encoders,
-    placement: Placement,
     progress: Arc<Progress>,
     /// Held while a record is sent. After a signal, `finish_after_signal` holds it until the process exits.
     sending: Mutex<()>,
@@ -164,15 +163,14 @@ impl Produce {
         if !self.create {
             check_topic(&client, &self.topic, ", or add --create").await?;
         }
-        let mut writer = self.open(client.clone(), &config).await?;
-        let has_keys = self.key.is_some() || self.key_separator.is_some() || self.json;
-        if self.tombstone || (has_keys && self.partition.is_none() && !self.keep_partitions) {
+        let writer = self.open(client.clone(), &config).await?;
+        if self.tombstone {
             let record = self
                 .encode(&writer, InputRecord::default())
                 .map_err(CommandError::Failed)?;
-            let key = record.key.map(|key| key.into_owned().into());
-            writer.placement = Placement::read(client, self, key).await?;
+            placement::check_tombstone(&client, self, record.key.as_deref().unwrap_or_default()).await?;
         }
+
         let writer = Arc::new(writer);
         let signals = Signals::new()?;
         for signal in [SIGINT, SIGTERM] {
@@ -227,7 +225,6 @@ impl Produce {
             producer,
             encoders,
             progress,
-            placement: Placement::default(),
             sending: Mutex::new(()),
             is_transactional: self.transactional,
             is_interrupted: Arc::default(),
@@ -329,36 +326,26 @@ impl Produce {
         let headers: Vec<_> = common
             .chain(own.map(|(key, value)| (&**key, value.as_deref())))
             .collect();
-        let _sending = writer.sending.lock().await;
-        let send_to = async |partition| {
-            let record = Record {
-                partition,
-                timestamp: record.timestamp.filter(|_| !self.new_timestamps),
-                key: record.key.as_deref(),
-                value: record.value.as_deref(),
-                headers: &headers,
-            };
-            writer.progress.add_sent();
-            writer.topic.send(record, ()).await;
+        let named = self
+            .partition
+            .or(record.partition.filter(|_| self.keep_partitions));
+        // The producer itself uses murmur2.
+        let hashed_key = record
+            .key
+            .as_deref()
+            .filter(|_| matches!(self.partitioner, Some(PartitionerName::Crc32)));
+        let hashed = hashed_key.map(|key| Partitioner::Crc32.partition(key, writer.topic.partition_count()));
+        let record = Record {
+            partition: named.or(hashed),
+            timestamp: record.timestamp.filter(|_| !self.new_timestamps),
+            key: record.key.as_deref(),
+            value: record.value.as_deref(),
+            headers: &headers,
         };
-        if record.key.is_some() && record.value.is_none() {
-            writer.placement.warn_of_tombstone();
-        }
-        match (&writer.placement.locations, &record.key) {
-            (Some(locations), Some(key)) if self.tombstone => {
-                for partition in locations.tombstone_partitions(key) {
-                    send_to(Some(partition)).await;
-                }
-            }
-            (Some(locations), Some(key)) => send_to(Some(locations.partition(key))).await,
-            _ => {
-                send_to(
-                    self.partition
-                        .or(record.partition.filter(|_| self.keep_partitions)),
-                )
-                .await
-            }
-        }
+
+        let _sending = writer.sending.lock().await;
+        writer.progress.add_sent();
+        writer.topic.send(record, ()).await;
     }
 }
 

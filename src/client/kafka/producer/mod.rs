@@ -231,6 +231,10 @@ pub struct TopicWriter<T> {
 }
 
 impl<T: Send + 'static> TopicWriter<T> {
+    pub fn partition_count(&self) -> usize {
+        self.topic.partition_count()
+    }
+
     /// Adds a record to the batch of its partition. Waits only while `buffer.memory` is exhausted.
     pub async fn send(&self, record: Record<'_>, context: T) {
         let bytes = record.size_bytes();

@@ -26,7 +26,7 @@ use tokio::time::{Instant, sleep_until};
 use crate::OperationError;
 pub use dead_letter::Origin;
 pub use filter::{HeaderFilter, RecordFilter, RecordMatcher, Undecodable, Verdict};
-pub use keys::{BinaryForm, KeyEvidence, KeyLocations, Partitioner};
+pub use keys::{BinaryForm, Partitioner};
 pub use last::last;
 pub use scan::{BatchSummary, FoundRecord, Missing, ScanOptions, partitions_of_key};
 pub use search::{

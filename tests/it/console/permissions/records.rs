@@ -46,10 +46,6 @@ pub(super) fn compare(user: &mut User) {
     user.compare("records/tail", tail.status != 403, read);
     let record = json!({"topic": name, "value": {"text": "c"}});
     user.compare_change("produce-record", &record, write);
-    // The lookup of a key reveals records, so it needs Read.
-    let keyed = json!({"topic": name, "key": {"text": "17"}});
-    let preview = user.page.change("produce-record/preview", &keyed).body;
-    assert_eq!(preview.contains("32-bit integer"), read && write, "{preview}");
     let copy = json!({"topic": name, "to": name, "records": [{"partition": 0, "offset": "0"}]});
     user.compare_change("send-again", &copy, read && write);
     user.compare_change("return-dead-letters", &copy, read && write);

@@ -5,7 +5,6 @@
 mod download;
 mod export;
 mod matcher;
-mod placement;
 mod produce;
 mod search;
 mod send_again;

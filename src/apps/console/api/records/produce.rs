@@ -6,11 +6,11 @@ use std::time::Duration;
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD as BASE64;
 use bytes::Bytes;
-use ottla_api::authorizer::{Operation, Resource};
+use ottla_api::authorizer::Operation;
 use ottla_base::ids::is_internal_topic;
 use ottla_client::producer::{Completed, Record};
-use ottla_client::{Producer, ProducerSettings, count, join};
-use ottla_client_operations::records::{BinaryForm, KeyEvidence, KeyLocations, Partitioner};
+use ottla_client::{Producer, ProducerSettings, count};
+use ottla_client_operations::records::{BinaryForm, Partitioner};
 use ottla_client_serdes::{Encoder, RegistryError, SchemaSelector, as_json};
 use ottla_config::ClientConfig;
 use ottla_metadata::image::Topic;
@@ -20,9 +20,8 @@ use parking_lot::Mutex;
 use serde::Deserialize;
 use serde_json::{Value, json};
 
-use super::placement::{describe_partitions, is_compacted, locate, tombstone_effects};
 use super::{BATCH_BYTES_MAX, access};
-use crate::api::topics::find;
+use crate::api::topics::{cleanup_policies, find};
 use crate::error::{Code, Error, sentence};
 use crate::protobuf_types::ProtobufType;
 use crate::router::{Access, Call, Change, Difference, Preview, command, quote};
@@ -47,6 +46,12 @@ pub fn find_target(call: &Call, name: &str) -> Result<Arc<Topic>, Error> {
         )));
     }
     find(&call.ctx.image(), name)
+}
+
+pub fn is_compacted(call: &Call, topic: &str) -> bool {
+    cleanup_policies(call, topic)
+        .iter()
+        .any(|policy| policy == "compact")
 }
 
 pub fn added(name: &str, value: String) -> Difference {
@@ -109,10 +114,10 @@ pub async fn write(call: &Call, topic: &str, records: &[NewRecord]) -> Result<()
 #[serde(deny_unknown_fields)]
 pub struct Produce {
     topic: String,
-    /// By default, the partition that has the key. A tombstone goes to all partitions that have it.
+    /// By default, the partition that the partitioner selects for the key.
     partition: Option<i32>,
-    /// Partition of a record with this key, which may be too old for the lookup.
-    key_seen_in: Option<i32>,
+    /// By default, `murmur2`.
+    partitioner: Option<Partitioner>,
     key: Option<Input>,
     value: Option<Input>,
     #[serde(default)]
@@ -148,7 +153,6 @@ struct Input {
 #[serde(rename_all = "snake_case")]
 enum InputEncoding {
     /// `Schema` if the input names a schema or a message, or if the registry has the topic's subject. Otherwise `Text`.
-    /// A key becomes an integer or a UUID if the topic has such keys.
     #[default]
     Auto,
     Text,
@@ -294,8 +298,10 @@ impl Input {
 
 impl Produce {
     fn check_partitions(&self, topic: &Topic) -> Result<(), Error> {
-        let mut named = self.partition.into_iter().chain(self.key_seen_in);
-        match named.find(|index| !topic.partitions.contains_key(index)) {
+        match self
+            .partition
+            .filter(|index| !topic.partitions.contains_key(index))
+        {
             Some(index) => Err(Error::invalid(format!(
                 "Topic {} has no partition {index}.",
                 self.topic
@@ -311,59 +317,20 @@ impl Produce {
         }
     }
 
-    /// Looks up the key, and converts a typed key to the binary form that it has in the topic.
-    async fn locate(&self, call: &Call, key: &mut Encoded) -> Result<KeyLocations, Error> {
-        let mut locations = locate(call, &self.topic, vec![key.bytes.clone()]).await?;
-        let is_typed = |input: &Input| input.encoding == InputEncoding::Auto && key.bytes == input.text;
-        if self.key.as_ref().is_some_and(is_typed)
-            && let Some((form, bytes)) = locations.binary_form(&key.bytes)
-        {
-            *key = Encoded::binary("key", bytes, form);
-        }
-        if let Some(partition) = self.key_seen_in {
-            locations.insert(key.bytes.clone(), partition);
-        }
-        Ok(locations)
-    }
-
-    /// Returns the partitions for a record with this key, and the consequences of writing it there.
-    fn place(
-        &self,
-        locations: &KeyLocations,
-        key: &[u8],
-        is_compacted: bool,
-    ) -> Result<(Vec<i32>, Vec<String>), Error> {
-        let (evidence, usual) = (locations.evidence(key), locations.partition(key));
-        let unknown = (self.partition.is_none() && evidence == KeyEvidence::Unknown).then(|| {
-            let defaults = locations.describe_defaults(key);
-            format!(
-                "The partition of the key is unknown, because not all records could be searched. {defaults}"
-            )
-        });
-        if is_compacted && self.value.is_none() {
-            if let Some(why) = unknown {
-                return Err(Error::invalid(format!("{why} Enter the partition.")));
-            }
-            let partitions = self
-                .partition
-                .map_or_else(|| locations.tombstone_partitions(key), |index| vec![index]);
-            let effects = tombstone_effects(locations, key, &partitions);
-            return Ok((partitions, effects));
-        }
-        let partition = self.partition.unwrap_or(usual);
-        let mut others = locations.found_partitions(key);
-        others.retain(|index| *index != partition);
-        let warning = match evidence {
-            KeyEvidence::Found if !others.is_empty() => Some(format!(
-                "The record does not replace the values of this key in {}.",
-                describe_partitions(&others)
-            )),
-            KeyEvidence::Found if is_compacted && !locations.found_partitions(key).is_empty() => {
-                Some("The record replaces the current value of its key.".to_owned())
-            }
-            _ => unknown,
+    fn consequences(&self, topic: &Topic, key: Option<&Encoded>, is_compacted: bool) -> Vec<String> {
+        let effect = match (is_compacted, &self.value) {
+            (true, Some(_)) => Some("The record replaces the value that its key has in this partition."),
+            (true, None) => Some(
+                "Compaction will delete the earlier records with this key in this partition. Until then, they remain readable.",
+            ),
+            (false, Some(_)) => None,
+            (false, None) => Some("The topic is not compacted, so the tombstone deletes no records."),
         };
-        Ok((vec![partition], warning.into_iter().collect()))
+
+        let is_default = is_compacted && self.partition.is_none() && self.partitioner.is_none();
+        let key = key.filter(|_| is_default);
+        let warning = key.and_then(|key| Partitioner::disagreement(&key.bytes, topic.partitions.len()));
+        effect.map(str::to_owned).into_iter().chain(warning).collect()
     }
 
     fn command(&self, key: Option<&Encoded>, value: Option<&Encoded>, partition: i32) -> String {
@@ -408,7 +375,6 @@ impl Change for Produce {
 
     fn access() -> Access<Self> {
         access::<Self>(Operation::Write, |change| &change.topic)
-            .and(Access::filtered_by(Operation::Read, Resource::Topic))
     }
 
     fn resource(&self) -> String {
@@ -418,59 +384,50 @@ impl Change for Produce {
     async fn preview(&self, call: &Call) -> Result<(Preview, Self::Plan), Error> {
         let topic = find_target(call, &self.topic)?;
         self.check_partitions(&topic)?;
-        let mut key = self.encode(call, self.key.as_ref(), "key").await?;
+        let key = self.encode(call, self.key.as_ref(), "key").await?;
         let value = self.encode(call, self.value.as_ref(), "value").await?;
         let is_compacted = is_compacted(call, &self.topic);
-        let (partitions, mut consequences) = match &mut key {
-            Some(key) => {
-                let locations = self.locate(call, key).await?;
-                self.place(&locations, &key.bytes, is_compacted)?
-            }
-            None if is_compacted => return Err(Error::invalid("A record of a compacted topic needs a key.")),
-            None => {
-                // A hash instead of a random choice, so that the change has the partition of its preview.
-                let data = value.as_ref().map_or(&[][..], |value| &value.bytes);
-                let any = Partitioner::default().partition(data, topic.partitions.len());
-                (vec![self.partition.unwrap_or(any)], Vec::new())
-            }
-        };
-        if value.is_none() && !is_compacted {
-            consequences.push("The topic is not compacted, so the tombstone deletes no records.".to_owned());
+        if is_compacted && key.is_none() {
+            return Err(Error::invalid("A record of a compacted topic needs a key."));
         }
+
+        // Without a key, the value is hashed instead of a random choice, so that the change has the partition of its preview.
+        let hashed = key
+            .as_ref()
+            .or(value.as_ref())
+            .map_or(&[][..], |part| &part.bytes);
+        let partitioner = self.partitioner.unwrap_or_default();
+        let partition = self
+            .partition
+            .unwrap_or_else(|| partitioner.partition(hashed, topic.partitions.len()));
+
         // The audit log gets the differences, so they do not have the data.
         let differences = [
             ("key", Encoded::describe(key.as_ref())),
             ("value", Encoded::describe(value.as_ref())),
-            ("partition", join(&partitions, ", ")),
+            ("partition", partition.to_string()),
         ];
-        let (mut records, mut commands) = (Vec::new(), Vec::new());
-        for &partition in &partitions {
-            let command = self.command(key.as_ref(), value.as_ref(), partition);
-            // The reservation of the body covers one record. A further one has its data and two copies of its command.
-            let bytes = if records.is_empty() { 0 } else { 4 * command.len() };
-            records.push(NewRecord {
-                partition,
-                key: key.as_ref().map(|key| key.bytes.clone()),
-                value: value.as_ref().map(|value| value.bytes.clone()),
-                headers: self
-                    .headers
-                    .iter()
-                    .map(Header::encode)
-                    .collect::<Result<_, _>>()?,
-                reservation: call.account.reserve(bytes)?,
-            });
-            commands.push(command);
-        }
         let kind = if value.is_some() { "record" } else { "tombstone" };
-        let place = describe_partitions(&partitions);
         let preview = Preview {
-            summary: format!("Write a {kind} to {place} of topic {}", self.topic),
+            summary: format!("Write a {kind} to partition {partition} of topic {}", self.topic),
             differences: differences.map(|(name, new)| added(name, new)).into(),
-            consequences,
-            command: commands.join("\n"),
+            consequences: self.consequences(&topic, key.as_ref(), is_compacted),
+            command: self.command(key.as_ref(), value.as_ref(), partition),
             confirm: (is_compacted && value.is_none()).then(|| self.topic.clone()),
         };
-        Ok((preview, records))
+
+        let record = NewRecord {
+            partition,
+            key: key.map(|key| key.bytes),
+            value: value.map(|value| value.bytes),
+            headers: self
+                .headers
+                .iter()
+                .map(Header::encode)
+                .collect::<Result<_, _>>()?,
+            reservation: call.account.reserve(0)?,
+        };
+        Ok((preview, vec![record]))
     }
 
     async fn apply(&self, call: &Call, records: Self::Plan) -> Result<(), Error> {

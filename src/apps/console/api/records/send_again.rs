@@ -9,12 +9,11 @@ use ottla_api::authorizer::Operation;
 use ottla_base::TopicPartition;
 use ottla_client::{ConsumedRecord, Position, TransactionOutcome, count, join};
 use ottla_client_operations::records::{
-    Bound, FoundRecord, KeyEvidence, Order, Origin, RecordMatcher, SearchRequest, Verdict,
+    Bound, FoundRecord, Order, Origin, Partitioner, RecordMatcher, SearchRequest, Verdict,
 };
 use serde::Deserialize;
 
-use super::placement::{is_compacted, locate};
-use super::produce::{NewRecord, added, find_target, write};
+use super::produce::{NewRecord, added, find_target, is_compacted, write};
 use super::search::read_page;
 use super::{access, scan_options, start_reading};
 use crate::error::{Code, Error};
@@ -22,8 +21,6 @@ use crate::json::Long;
 use crate::router::{Access, Call, Change, Difference, Preview, command};
 
 const RECORDS_MAX: usize = 1000;
-/// A tombstone has a copy for each partition that has its key.
-const COPIES_MAX: usize = 4 * RECORDS_MAX;
 const BYTES_MAX: usize = 32 << 20;
 /// Largest distance between two offsets that one search reads.
 const DISTANCE_MAX: u64 = 1000;
@@ -38,6 +35,8 @@ struct Selection {
     topic: String,
     records: Vec<Address>,
     to: String,
+    /// Selects the partition of a copy that does not keep its own. By default, `murmur2`.
+    partitioner: Option<Partitioner>,
 }
 
 #[derive(Deserialize)]
@@ -146,64 +145,31 @@ impl Selection {
         call.scan(read_offsets(call.clone(), runs)).await
     }
 
-    /// Chooses the missing partitions. Also returns warnings if some of them are guesses.
-    async fn place(&self, call: &Call, records: Vec<Routed>) -> Result<(Vec<Placed>, Vec<String>), Error> {
-        let unplaced = records.iter().filter(|(partition, _)| partition.is_none());
-        let keys = unplaced
-            .filter_map(|(_, found)| found.consumed.record.key.clone())
-            .collect();
-        let locations = locate(call, &self.to, keys).await?;
-        let partitions = find_target(call, &self.to)?.partitions.len().max(1) as i32;
-        let is_compacted = is_compacted(call, &self.to);
-        let (mut placed, mut unknown, mut may_miss) = (Vec::new(), 0, false);
-        for (partition, found) in records {
-            let record = &found.consumed.record;
-            let targets = match (partition, &record.key) {
-                (Some(partition), _) => vec![partition],
-                (None, None) => vec![found.consumed.partition.partition % partitions],
-                (None, Some(key)) => {
-                    let is_unknown = locations.evidence(key) == KeyEvidence::Unknown;
-                    unknown += usize::from(is_unknown);
-                    if is_compacted && record.value.is_none() {
-                        if is_unknown {
-                            return Err(Error::invalid(format!(
-                                "The partition for the tombstone at offset {} of {} is unknown. Use Produce in topic {}, and enter the partition.",
-                                record.offset, found.consumed.partition, self.to
-                            )));
-                        }
-                        may_miss = !locations.is_complete() && partitions > 1;
-                        locations.tombstone_partitions(key)
-                    } else {
-                        vec![locations.partition(key)]
-                    }
-                }
-            };
-            placed.extend(targets.into_iter().map(|target| (target, found.clone())));
-            if placed.len() > COPIES_MAX {
-                return Err(Error::invalid(
-                    "The keys are in too many partitions. Select fewer records.",
-                ));
-            }
-        }
-        let warning = format!(
-            "For {}, the partition of the key in {} is unknown. They follow the Java client's partitioner, and can miss the keys of other clients.",
-            count(unknown, "record"),
-            self.to
-        );
-        let mut warnings = Vec::from_iter((unknown > 0).then_some(warning));
-        if may_miss {
-            warnings.push("Not all records were searched, so a tombstone may miss its key.".to_owned());
-        }
-        Ok((placed, warnings))
+    /// Chooses the missing partitions.
+    fn place(&self, partitions: usize, records: Vec<Routed>) -> Vec<Placed> {
+        let partitioner = self.partitioner.unwrap_or_default();
+        let place = |(partition, found): Routed| {
+            let target = partition.unwrap_or_else(|| match &found.consumed.record.key {
+                Some(key) => partitioner.partition(key, partitions),
+                None => found.consumed.partition.partition % partitions.max(1) as i32,
+            });
+            (target, found)
+        };
+        records.into_iter().map(place).collect()
     }
 
-    async fn plan(
+    fn plan(
         &self,
         call: &Call,
         summary: String,
         records: Vec<Routed>,
     ) -> Result<(Preview, Vec<NewRecord>), Error> {
-        let (records, warnings) = self.place(call, records).await?;
+        let partitions = find_target(call, &self.to)?.partitions.len();
+        let uses_default = self.partitioner.is_none()
+            && partitions > 1
+            && records.iter().any(|(partition, _)| partition.is_none());
+        let records = self.place(partitions, records);
+
         let total = count(records.len(), "record");
         let mut consequences = vec![format!(
             "Consumers of {} receive {total} with a new timestamp. The originals remain in {}.",
@@ -224,11 +190,13 @@ impl Selection {
                 "This includes {tombstones}. In a compacted topic, a tombstone deletes its key."
             ));
         }
-        consequences.extend(warnings);
         let confirm = is_compacted(call, &self.to).then(|| self.to.clone());
         consequences.extend(confirm.iter().map(|topic| {
             format!("Topic {topic} is compacted. Each copy replaces the current value of its key, even a newer one.")
         }));
+        if confirm.is_some() && uses_default {
+            consequences.push("The copies follow the partitioner of the Java client, so they can miss the keys of librdkafka.".to_owned());
+        }
         let preview = Preview {
             summary,
             differences: self.differences(&records),
@@ -334,7 +302,6 @@ impl Change for SendAgain {
         let route = |found: FoundRecord| ((topic == to).then_some(found.consumed.partition.partition), found);
         self.0
             .plan(call, summary, records.into_iter().map(route).collect())
-            .await
     }
 
     async fn apply(&self, call: &Call, records: Self::Plan) -> Result<(), Error> {
@@ -390,7 +357,7 @@ impl Change for ReturnDeadLetters {
             ));
         }
         let summary = format!("Return {} to topic {to}", count(records.len(), "dead letter"));
-        self.0.plan(call, summary, records).await
+        self.0.plan(call, summary, records)
     }
 
     async fn apply(&self, call: &Call, records: Self::Plan) -> Result<(), Error> {

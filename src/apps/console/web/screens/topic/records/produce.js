@@ -66,6 +66,19 @@ function parseHeaders(/** @type {string} */ text, /** @type {Api.RecordView["hea
     .map(parse);
 }
 
+const PARTITIONERS = [
+  { value: "", label: "Default" },
+  { value: "murmur2", label: "Java client (murmur2)" },
+  { value: "crc32", label: "librdkafka (CRC-32)" },
+];
+
+export const PartitionerField = () =>
+  html`<${Select} label="Partitioner" name="partitioner" options=${PARTITIONERS}
+    hint="Use that of the topic's producers. New keys follow the Java client by default." />`;
+
+export const partitionerOf = (/** @type {Fields} */ fields) =>
+  /** @type {"murmur2" | "crc32" | null} */ (fields.partitioner || null);
+
 /** @param {{topic: Api.TopicSummary, original?: Api.RecordView, onApplied: () => void}} props */
 export function Produce({ topic, original, onApplied }) {
   const hasRegistry = useSession().features.schema_registry;
@@ -83,11 +96,13 @@ export function Produce({ topic, original, onApplied }) {
       parts[/^__(key|value)_schema_id$/.exec(name)?.[1] ?? ""]?.encoding === "schema";
     const headers = parseHeaders(fields.headers, original?.headers ?? []).filter((header) => !isStale(header));
     const isSameKey = fields.key === key.text && fields.key_encoding === key.encoding;
-    const partition = fields.partition ? Number(fields.partition) : null;
+    const partitioner = partitionerOf(fields);
+    // An edited record must replace its original, whichever partitioner has placed that.
+    const kept = original && isSameKey && !partitioner ? original.partition : null;
     return {
       topic: topic.name,
-      partition,
-      key_seen_in: original && isSameKey ? original.partition : null,
+      partition: fields.partition ? Number(fields.partition) : kept,
+      partitioner,
       ...parts,
       headers,
     };
@@ -122,6 +137,7 @@ export function Produce({ topic, original, onApplied }) {
           ${encoding("key", "Key encoding", key.encoding, "Null")}
           ${encoding("value", "Value encoding", value.encoding, "Null (tombstone)")}
         </div>
+        <${PartitionerField} />
       </div>
     </details>
   <//>`;
@@ -133,8 +149,8 @@ export function DeleteKey({ topic, record: { key, partition, headers }, onApplie
   /** @type {Api.Change<"produce-record">} */
   const change = {
     topic: topic.name,
-    partition: null,
-    key_seen_in: partition,
+    partition,
+    partitioner: null,
     key: isExact(key) ? { text: key.text, encoding: "text" } : { text: key.base64, encoding: "base64" },
     value: null,
     // Consumers need this header to decode the key.

@@ -8,6 +8,7 @@ import { ChangeDialog } from "../../../ui/change.js";
 import { Action } from "../../../ui/dialog.js";
 import { Notice } from "../../../ui/feedback.js";
 import { Field, Select } from "../../../ui/form.js";
+import { PartitionerField, partitionerOf } from "./produce.js";
 
 /**
  * @typedef {object} Props
@@ -65,7 +66,10 @@ export function SendAgain(props) {
   const { topic } = props.search;
   const { selected, fields } = useScope(props);
   const [to, setTo] = useState("");
-  const change = () => (selected.length && to.trim() ? { topic, to: to.trim(), records: addresses(selected) } : null);
+  const change = (/** @type {Fields} */ form) =>
+    selected.length && to.trim()
+      ? { topic, to: to.trim(), records: addresses(selected), partitioner: partitionerOf(form) }
+      : null;
   return html`<${ChangeDialog} name="send-again" title="Send again" submit="Send" change=${change}
     done=${({ records, to }) => `Sent ${plural(records.length, "record")} to ${to}.`} onApplied=${props.onApplied}>
     ${fields}
@@ -73,6 +77,7 @@ export function SendAgain(props) {
       <${Field} label="To topic" maxlength="249" value=${to} onInput=${(event) => setTo(event.currentTarget.value)} />
       <${Button} onClick=${() => setTo(topic)}>This topic<//>
     </div>
+    ${to.trim() !== topic && html`<${PartitionerField} />`}
     <p class="hint">Keys, values and headers keep their bytes.</p>
   <//>`;
 }
@@ -87,7 +92,7 @@ export function ReturnDeadLetters(props) {
   const records = addresses(letters.filter(({ dead_letter }) => dead_letter?.topic === to));
   const incomplete = selected.filter(({ dead_letter }) => dead_letter?.lacks_value).length;
   return html`<${ChangeDialog} name="return-dead-letters" title="Return dead letters" submit="Return"
-    change=${() => (to ? { topic: props.search.topic, to, records } : null)}
+    change=${() => (to ? { topic: props.search.topic, to, records, partitioner: null } : null)}
     done=${({ records, to }) => `Returned ${plural(records.length, "record")} to ${to}.`} onApplied=${props.onApplied}>
     ${fields}
     ${
