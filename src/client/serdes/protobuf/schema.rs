@@ -53,16 +53,12 @@ const WELL_KNOWN: &[&str] = &[
     message BoolValue { bool value = 1; }
     message StringValue { string value = 1; }
     message BytesValue { bytes value = 1; }",
-    "syntax = 'proto3'; package google.type;
-    message Date { int32 year = 1; int32 month = 2; int32 day = 3; }
-    message Decimal { string value = 1; }
-    message LatLng { double latitude = 1; double longitude = 2; }
-    message Money { string currency_code = 1; int64 units = 2; int32 nanos = 3; }
-    message TimeOfDay { int32 hours = 1; int32 minutes = 2; int32 seconds = 3; int32 nanos = 4; }",
     "syntax = 'proto3'; package confluent.type;
     message Decimal { bytes value = 1; uint32 precision = 2; int32 scale = 3; }",
     "package ottla; message Undefined {}",
 ];
+/// File descriptor of the package `google.type`, which registries also provide. `google_type.py` generates it.
+const GOOGLE_TYPE: &[u8] = include_bytes!("google_type.pb");
 
 pub struct ProtobufSchema {
     file: FileDescriptor,
@@ -114,9 +110,22 @@ impl ProtobufSchema {
         let well_known = WELL_KNOWN.iter().copied().map(parse_file);
         let mut reducer = Reducer::default();
         let mut files = Vec::new();
-        for (index, file) in parsed.chain(well_known).enumerate() {
-            files.push(reducer.file(index.to_string(), file?)?);
+        for file in parsed.chain(well_known) {
+            files.push(reducer.file(files.len().to_string(), file?)?);
         }
+
+        // Most schemas do not need the other files that registries provide, and would be several times larger with them.
+        let mut optional = Vec::new();
+        if reducer.lacks_type_of("type.") {
+            optional.push(FileDescriptorProto::decode(GOOGLE_TYPE).map_err(invalid)?);
+        }
+        if reducer.lacks_type_of("google.protobuf.") {
+            optional.extend(DescriptorPool::global().file_descriptor_protos().cloned());
+        }
+        for file in optional {
+            files.push(reducer.file(files.len().to_string(), file)?);
+        }
+
         for file in &mut files {
             let package = file.package().to_owned();
             reducer.resolve_types(&package, &mut file.message_type)?;
@@ -260,6 +269,8 @@ struct Reducer {
     outer_types: HashSet<String>,
     /// Full names of all types.
     type_names: HashSet<String>,
+    /// Types of the fields as they are written, without a leading dot.
+    field_types: HashSet<String>,
     definitions: usize,
     /// Syntax of the current file.
     syntax: String,
@@ -313,6 +324,8 @@ impl Reducer {
             for field in &mut message.field {
                 let name = self.define(&scope, field.name())?;
                 self.rules.insert(name, FieldRules::of(field, &self.syntax));
+                self.field_types
+                    .insert(field.type_name().trim_start_matches('.').to_owned());
                 let json_name = field.json_name.take().unwrap_or_else(|| camel_case(field.name()));
                 *field = FieldDescriptorProto {
                     // Prefix the JSON name with the field number: proto2 allows duplicate JSON names, but prost-reflect does not.
@@ -350,6 +363,12 @@ impl Reducer {
         }
         self.type_names.insert(scope);
         Ok(())
+    }
+
+    /// Returns whether a field has a type with this part of a package in its name, and no file has defined it so far.
+    fn lacks_type_of(&self, package: &str) -> bool {
+        let mut names = self.field_types.iter();
+        names.any(|name| name.contains(package) && !self.type_names.contains(name))
     }
 
     /// Counts a definition, and returns its full name.

@@ -357,7 +357,7 @@ mod tests {
               map<string, int32> counts = 9; message Inner { bool b = 1; }
               B b = 2 [(confluent.field_meta) = { doc: "http://x" }];
               confluent.type.Decimal price = 1;
-              google.type.Color unused = 3;
+              missing.Color unused = 3;
               google.protobuf.Empty empty = 4;
             }
             enum A { NONE = 0; } enum B { NONE = 0; }"#;
@@ -369,6 +369,35 @@ mod tests {
     }
 
     #[test]
+    fn the_types_that_registries_provide_need_no_reference() {
+        let messages = "Color Date DateTime Decimal Expr Fraction Interval LatLng LocalizedText Money PhoneNumber PostalAddress \
+                        Quaternion TimeOfDay TimeZone";
+        for name in messages.split(' ') {
+            let schema = format!("syntax = 'proto3'; message M {{ google.type.{name} a = 1; }}");
+            assert_eq!(
+                decode(&schema, &[0], &[0x0a, 0]).as_deref(),
+                Ok(r#"{"a":{}}"#),
+                "{name}"
+            );
+        }
+
+        let schema = "syntax = 'proto3'; message M { google.protobuf.SourceContext a = 1; }";
+        assert_eq!(decode(schema, &[0], &[0x0a, 0]).as_deref(), Ok(r#"{"a":{}}"#));
+
+        for (name, first) in [
+            ("CalendarPeriod", "DAY"),
+            ("DayOfWeek", "MONDAY"),
+            ("Month", "JANUARY"),
+        ] {
+            let schema = format!("syntax = 'proto3'; message M {{ google.type.{name} a = 1; }}");
+            assert_eq!(
+                decode(&schema, &[0], &[0x08, 1]),
+                Ok(format!(r#"{{"a":"{first}"}}"#))
+            );
+        }
+    }
+
+    #[test]
     fn fields_can_have_the_same_json_name() {
         let schema = "message M { optional int32 user_id = 1; optional int32 userId = 2; }";
         assert_eq!(decode(schema, &[0], &[0x10, 7]).as_deref(), Ok(r#"{"userId":7}"#));
@@ -376,7 +405,7 @@ mod tests {
 
     #[test]
     fn an_undefined_type_can_have_the_name_of_another_type() {
-        let schema = "message Color { int32 id = 1; google.type.Color rgb = 2; }";
+        let schema = "message Color { int32 id = 1; missing.Color rgb = 2; }";
         assert_eq!(decode(schema, &[0], &[0x08, 7]).as_deref(), Ok(r#"{"id":7}"#));
         assert!(decode(schema, &[0], &[0x12, 0]).is_err());
     }
