@@ -149,8 +149,19 @@ impl Partition {
             tracing::info!(partition = %self.name, ?position, ?diverging, to, "log diverged from the leader; truncating");
 
             // After the first truncation, the records come from this leader, which still has them.
-            let is_repeated = to < log.log_end_offset() && self.stall.record(position, StallCause::Truncation { offset: to });
-            if is_repeated { Ok(log.truncate_without_copy(to)?) } else { Ok(log.truncate_to(to)?) }
+            let cause = StallCause::Truncation { offset: to };
+            let removes_records = to < log.log_end_offset();
+            if removes_records && self.stall.is_repeated(position, cause) {
+                log.truncate_without_copy(to)?;
+            } else {
+                log.truncate_to(to)?;
+            }
+
+            // A failed attempt may have left no copy, so it must not count.
+            if removes_records {
+                self.stall.record(position, cause);
+            }
+            Ok(())
         })
         .map(|_| ())
     }

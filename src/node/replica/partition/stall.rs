@@ -22,13 +22,25 @@ struct Setback {
     repetitions: u32,
 }
 
+impl Setback {
+    fn matches(&self, position: &FetchPosition, cause: StallCause) -> bool {
+        self.cause == cause && self.position.leader_epoch == position.leader_epoch
+    }
+}
+
 impl Stall {
-    /// Records that the response to a fetch from `position` was of no use. Returns whether the previous one had the same cause.
-    pub(super) fn record(&self, position: &FetchPosition, cause: StallCause) -> bool {
+    /// Returns whether the previous setback had the same cause in the same leader epoch.
+    pub(super) fn is_repeated(&self, position: &FetchPosition, cause: StallCause) -> bool {
+        let latest = self.0.lock();
+        latest
+            .as_ref()
+            .is_some_and(|previous| previous.matches(position, cause))
+    }
+
+    /// Records that the response to a fetch from `position` was of no use.
+    pub(super) fn record(&self, position: &FetchPosition, cause: StallCause) {
         let mut latest = self.0.lock();
-        let previous = latest.take().filter(|previous| {
-            previous.cause == cause && previous.position.leader_epoch == position.leader_epoch
-        });
+        let previous = latest.take().filter(|previous| previous.matches(position, cause));
 
         let repetitions = previous.map_or(0, |previous| previous.repetitions.saturating_add(1));
         *latest = Some(Box::new(Setback {
@@ -36,7 +48,6 @@ impl Stall {
             position: *position,
             repetitions,
         }));
-        repetitions > 0
     }
 
     /// Ends the stall if the leader has accepted a fetch from beyond its cause.

@@ -1,7 +1,62 @@
 //! Tests of a follower that truncates to the same offset again and again.
 
+use std::path::Path;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
+
+use ottla_storage::disk::{Disk, DiskOp, Faults};
+
 use super::{Pair, until};
-use crate::StallCause;
+use crate::test_node::{TOPIC_ID, TestNode, batch, partition};
+use crate::{Partition, StallCause};
+
+const QUARANTINE: &str = "__quarantine-0.ottla-stray";
+const EMFILE: i32 = 24;
+
+/// Fails all operations in the quarantine while it is set.
+struct FailingQuarantine(AtomicBool);
+
+impl Faults for FailingQuarantine {
+    fn before(&self, _: DiskOp, path: &Path) -> std::io::Result<()> {
+        if self.0.load(Ordering::SeqCst) && path.iter().any(|name| name == QUARANTINE) {
+            return Err(std::io::Error::from_raw_os_error(EMFILE));
+        }
+        Ok(())
+    }
+}
+
+/// Appends committed batches of epoch 5 up to offset 3.
+fn fill(follower: &Partition) {
+    let log = follower.log();
+    for offset in log.log_end_offset()..3 {
+        let mut next = batch(1);
+        next.assign_offsets(offset, 5);
+        let bytes = [&next.header_bytes()[..], &next.body].concat();
+        log.append_as_follower(&bytes, 5, 0).unwrap();
+    }
+    log.raise_high_watermark(3);
+}
+
+fn copies(follower: &Partition) -> usize {
+    let quarantine = follower.log().path().with_file_name(QUARANTINE).join("t-0");
+    std::fs::read_dir(quarantine).map_or(0, Iterator::count)
+}
+
+#[test]
+fn the_retry_of_a_failed_truncation_keeps_a_copy() {
+    let faults = Arc::new(FailingQuarantine(AtomicBool::new(true)));
+    let mut node = TestNode::of_cluster(2, 1, |path| Disk::with_faults(path, faults.clone()));
+    node.create_topic("t", TOPIC_ID, vec![partition(&[1, 2], &[1])]);
+    let follower = node.partition(0);
+    fill(&follower);
+    let position = follower.fetch_position(1).unwrap();
+    assert!(follower.truncate_diverging(&position, (5, 1)).is_err());
+
+    faults.0.store(false, Ordering::SeqCst);
+    follower.truncate_diverging(&position, (5, 1)).unwrap();
+    assert_eq!((follower.log().log_end_offset(), copies(&follower)), (1, 1));
+    assert_eq!(follower.stall(), None);
+}
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_repeated_truncation_keeps_one_copy_and_is_reported() {
