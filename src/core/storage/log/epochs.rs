@@ -13,10 +13,12 @@ use std::io::IoSlice;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
+use ottla_base::FileSlice;
+
 use super::Log;
-use super::read::{index_of, retry_if_deleted};
+use super::read::{ReadError, index_of, retry_if_deleted};
 use crate::batch::header::NO_LEADER_EPOCH;
-use crate::batch_iter::{DamagedRange, PositionedBatch};
+use crate::batch_iter::{BatchIter, DamagedRange, PositionedBatch};
 use crate::disk::Durability;
 use crate::epoch_cache::EpochStart;
 use crate::error::{Result, StorageError};
@@ -25,6 +27,18 @@ use crate::segment::Segment;
 
 /// Position of the leader epoch in a batch.
 const EPOCH_AT: u64 = 12;
+
+/// Result of [`Log::compare_before_cached_epochs`].
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum BatchComparison {
+    Agrees,
+    /// The local batch, which starts at this offset, has another epoch.
+    Differs {
+        first_offset: i64,
+    },
+    /// The cache covers the offset, or no local batch with an epoch does.
+    Undecided,
+}
 
 /// A batch and its segment.
 type Located = (Arc<Segment>, PositionedBatch);
@@ -88,25 +102,68 @@ impl Log {
         Ok(is_reset.then_some(first.start_offset))
     }
 
-    /// Returns whether a log that ends at `end_offset` with a batch of `epoch` agrees with this one, although it ends before the cache
-    /// starts. A new replica is in this state until it has copied the batches before an epoch reset.
-    pub fn agrees_before_cached_epochs(
+    /// Compares a log that ends at `end_offset` in `epoch` with the local batch there, if the cache starts after that batch. A new
+    /// replica is in this state until it has copied the batches before an epoch reset.
+    pub fn compare_before_cached_epochs(
         &self,
         epoch: i32,
         end_offset: i64,
         blocking: Blocking,
-    ) -> Result<bool> {
+    ) -> Result<BatchComparison> {
         let last_offset = end_offset.saturating_sub(1);
         if self.epoch_of(last_offset).is_some() || last_offset < self.local_start_offset() {
-            return Ok(false);
+            return Ok(BatchComparison::Undecided);
         }
 
         blocking.check()?;
+        let Some((_, found)) = self.batch_from(last_offset)? else {
+            return Ok(BatchComparison::Undecided);
+        };
+        let (first_offset, local_epoch) = (found.first_offset(), found.batch.leader_epoch());
+
         // Compaction may have removed the batch after the replica has copied it.
-        let found = self.batch_from(last_offset)?;
-        Ok(found.is_some_and(|(_, found)| {
-            found.batch.leader_epoch() == epoch || found.first_offset() > last_offset
-        }))
+        Ok(if local_epoch == epoch || first_offset > last_offset {
+            BatchComparison::Agrees
+        } else if local_epoch == NO_LEADER_EPOCH {
+            BatchComparison::Undecided
+        } else {
+            BatchComparison::Differs { first_offset }
+        })
+    }
+
+    /// Ends a read before the first batch with a wrong epoch, which a follower would take for an epoch reset. Fails if the read
+    /// starts with that batch. Blocks.
+    pub fn stop_before_wrong_epoch(
+        &self,
+        slice: &mut FileSlice,
+        blocking: Blocking,
+    ) -> Result<(), ReadError> {
+        blocking.check()?;
+        let mut wrong = self.first_wrong_epoch(slice);
+        // The cache may be wrong instead. A correction can also change the batch.
+        if wrong.is_some() {
+            self.verify_epochs(i32::MIN, blocking)?;
+            wrong = self.first_wrong_epoch(slice);
+        }
+
+        match wrong {
+            None => Ok(()),
+            Some(found) if found.position > slice.position => {
+                slice.len = usize::try_from(found.position - slice.position).unwrap_or(0);
+                Ok(())
+            }
+            Some(found) => Err(ReadError::Corrupt {
+                first_offset: found.first_offset(),
+                next_offset: found.batch.next_offset(),
+            }),
+        }
+    }
+
+    /// A slice can end with a partial batch, which followers ignore.
+    fn first_wrong_epoch(&self, slice: &FileSlice) -> Option<PositionedBatch> {
+        let mut walk = BatchIter::headers(&slice.file, slice.position, slice.position + slice.len as u64);
+        std::iter::from_fn(|| walk.next_header()?.ok())
+            .find(|found| self.has_wrong_epoch(found.first_offset(), found.batch.leader_epoch()))
     }
 
     /// Returns whether the append of a batch of `epoch` is an epoch reset, which needs a sync.

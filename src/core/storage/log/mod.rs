@@ -66,6 +66,7 @@ use crate::segment::{Segment, SegmentLimits};
 use end::LogEnd;
 
 pub use append::{AppendError, AppendInfo};
+pub use epochs::BatchComparison;
 pub use extent::SegmentExtent;
 pub(crate) use producers::LastRecord;
 pub use read::{AbortedRange, ReadBound, ReadError, ReadOptions, ReadResult};

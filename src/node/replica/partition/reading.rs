@@ -1,6 +1,7 @@
 //! Reads from a partition. Fetches that wait at the log end receive the new batch directly from memory.
 
 use ottla_storage::batch::ValidBatch;
+use ottla_storage::log::BatchComparison;
 use ottla_storage::{AppendInfo, Log, ReadBound, ReadError, ReadOptions, ReadResult};
 
 use super::{NO_EPOCH, Partition, Role, check_epoch};
@@ -95,6 +96,13 @@ impl Partition {
         {
             options.verify = true;
             result = log.read(&options)?;
+
+            // The repair of another replica compares the epochs itself.
+            if request.leader_only
+                && let Some(slice) = &mut result.slice
+            {
+                log.stop_before_wrong_epoch(slice, options.blocking)?;
+            }
         }
         Ok(ReadResult {
             diverging_epoch,
@@ -153,15 +161,19 @@ fn diverging_epoch(log: &Log, request: &ReadRequest<'_>) -> Result<Option<(i32, 
     }
     log.verify_epochs(request.last_fetched_epoch, request.options.blocking)?;
     let offset = request.options.offset;
-    let cached = log.end_offset_for_epoch(request.last_fetched_epoch);
-    let is_in_cache = cached.is_some_and(|(epoch, end)| epoch == request.last_fetched_epoch && end >= offset);
-    if !is_in_cache
-        && log.agrees_before_cached_epochs(request.last_fetched_epoch, offset, request.options.blocking)?
-    {
-        return Ok(None);
+    let last_epoch = request.last_fetched_epoch;
+    match log.compare_before_cached_epochs(last_epoch, offset, request.options.blocking)? {
+        BatchComparison::Agrees => return Ok(None),
+        // The point of divergence is unknown, so the follower removes its last epoch. That of a former leader may have no records.
+        BatchComparison::Differs { .. } if last_epoch > 0 => return Ok(Some((last_epoch - 1, offset))),
+        // No earlier epoch exists, so the follower goes back batch by batch.
+        BatchComparison::Differs { first_offset } => return Ok(Some((last_epoch, first_offset))),
+        BatchComparison::Undecided => {}
     }
 
-    let (epoch, end) = cached.ok_or(ReplicaError::OffsetOutOfRange)?;
+    let (epoch, end) = log
+        .end_offset_for_epoch(last_epoch)
+        .ok_or(ReplicaError::OffsetOutOfRange)?;
     if offset < log.log_start_offset() {
         return Err(ReplicaError::OffsetOutOfRange);
     }

@@ -314,6 +314,51 @@ fn a_batch_with_the_epoch_of_its_successor_is_fetched_from_another_replica() {
 }
 
 #[test]
+fn a_follower_does_not_get_a_batch_with_a_wrong_epoch() {
+    let mut stopped = Stopped::new(true);
+    let original = batches(&stopped.start().log());
+    let index = original.iter().position(|batch| batch.2 == 9).unwrap() + 1;
+    let (previous, wrong) = (original[index - 1], original[index]);
+    let segment = format!("{:020}.log", 0);
+    let mut bytes = stopped.original(&segment);
+    bytes[wrong.0 as usize + 15] = 1;
+    stopped.damage(&segment, Some(&bytes));
+    let led = stopped.start();
+
+    let fetch = |offset| {
+        let read = led.read(&ReadRequest::new(ReadOptions::new(
+            offset,
+            4000,
+            ReadBound::LogEnd,
+        )));
+        let read = read.map_err(|error| error.code());
+        read.map(|read| read.slice.unwrap().len)
+    };
+    assert_eq!(fetch(previous.1), Ok((wrong.0 - previous.0) as usize));
+    assert_eq!(fetch(wrong.1), Err(ErrorCode::CorruptMessage));
+}
+
+#[test]
+fn the_batches_before_the_cached_epochs_decide_about_a_divergence() {
+    let mut stopped = Stopped::new(true);
+    let led = stopped.start();
+    diverging_epochs(&led);
+    // As after an epoch reset at the log end.
+    led.log().assign_epoch(0, LOG_END);
+
+    let respond = |last_fetched_epoch| {
+        let request = ReadRequest {
+            last_fetched_epoch,
+            ..ReadRequest::new(ReadOptions::new(LOG_END, 1, ReadBound::LogEnd))
+        };
+        led.read(&request).unwrap().diverging_epoch
+    };
+    assert_eq!(respond(9), None);
+    assert_eq!(respond(7), Some((6, LOG_END)));
+    assert_eq!(respond(0), Some((0, LOG_END - 1)));
+}
+
+#[test]
 fn a_diverged_replica_does_not_repair_a_batch_whose_epoch_is_unknown() {
     let mut stopped = Stopped::new(false);
     let original = batches(&stopped.start().log());

@@ -6,7 +6,6 @@ use std::sync::atomic::{AtomicBool, Ordering};
 
 use ottla_storage::disk::{Disk, DiskOp, Faults};
 
-use super::{Pair, until};
 use crate::test_node::{TOPIC_ID, TestNode, batch, partition};
 use crate::{Partition, StallCause};
 
@@ -58,28 +57,22 @@ fn the_retry_of_a_failed_truncation_keeps_a_copy() {
     assert_eq!(follower.stall(), None);
 }
 
-#[tokio::test(flavor = "multi_thread")]
-async fn a_repeated_truncation_keeps_one_copy_and_is_reported() {
-    let pair = Pair::new(1);
-    for _ in 0..3 {
-        pair.append(0, 1);
+#[test]
+fn a_repeated_truncation_keeps_one_copy_and_is_reported() {
+    let mut node = TestNode::of_cluster(2, 1, |path| Disk::new(path));
+    node.create_topic("t", TOPIC_ID, vec![partition(&[1, 2], &[1])]);
+    let follower = node.partition(0);
+    for expected in [None, Some(StallCause::Truncation { offset: 1 })] {
+        fill(&follower);
+        let position = follower.fetch_position(1).unwrap();
+        follower.truncate_diverging(&position, (5, 1)).unwrap();
+        assert_eq!(follower.stall(), expected);
+        assert_eq!((follower.log().log_end_offset(), copies(&follower)), (1, 1));
     }
-    pair.wait_alike(0).await;
-    let (leader, follower) = (pair.leader.partition(0), pair.follower.partition(0));
 
-    // The leader now contradicts the epoch of its last two batches.
-    let epoch = leader.leader_epoch();
-    leader.log().assign_epoch(epoch + 1, 1);
-    until(|| follower.stall().is_some()).await;
-    assert_eq!(follower.stall(), Some(StallCause::Truncation { offset: 1 }));
-    until(|| follower.log().truncations() >= 2).await;
-    let quarantine = follower
-        .log()
-        .path()
-        .with_file_name("__quarantine-0.ottla-stray/t-0");
-    assert_eq!(std::fs::read_dir(quarantine).unwrap().count(), 1);
-
-    leader.log().assign_epoch(epoch, 0);
-    until(|| follower.stall().is_none()).await;
-    pair.wait_alike(0).await;
+    fill(&follower);
+    follower
+        .stall
+        .record_accepted(&follower.fetch_position(1).unwrap());
+    assert_eq!(follower.stall(), None);
 }
