@@ -57,6 +57,7 @@ impl Check {
         let Conversion {
             cluster_id,
             image,
+            original_epochs,
             undecoded,
             ..
         } = Conversion::run(&znodes, &secrets, self.old.min_leader_epoch, &mut findings)?;
@@ -95,17 +96,17 @@ impl Check {
         let scratch = tempfile::tempdir()?;
         let path = self.write(&config, scratch.path())?;
 
-        eprintln!(
-            "ok       cluster {cluster_id}: {}",
-            crate::export::summary(&image)
-        );
-        eprintln!(
-            "ok       node {node_id}; the controllers are {}",
-            voter_list(&voters)
-        );
+        print_summary(&cluster_id, &image, node_id, &voters);
         match ottla_offline::config::load_for_tool(Some(&path)) {
             Ok((config, refused)) => {
-                Import::plan(&config, &cluster_id, &image, None, &mut findings);
+                Import::plan(
+                    &config,
+                    &cluster_id,
+                    &image,
+                    &original_epochs,
+                    None,
+                    &mut findings,
+                );
                 if refused.problems.is_empty() {
                     check_start(&Arc::new(config), image, &mut findings).await;
                 }
@@ -133,6 +134,14 @@ impl Check {
         }
         Ok(path)
     }
+}
+
+fn print_summary(cluster_id: &str, image: &Image, node_id: i32, voters: &[Voter]) {
+    eprintln!("ok       cluster {cluster_id}: {}", crate::export::summary(image));
+    eprintln!(
+        "ok       node {node_id}; the controllers are {}",
+        voter_list(voters)
+    );
 }
 
 pub fn note_absent_brokers(absent: &[i32], image: &Image, findings: &mut Findings) {

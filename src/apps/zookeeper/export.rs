@@ -13,7 +13,7 @@ use sha2::{Digest as _, Sha256};
 use crate::findings::Findings;
 use crate::new_config::{protocol_of, voter_list};
 use crate::old_broker::{self, OldBroker};
-use crate::records::{Conversion, VERSION, brokers_with_replicas};
+use crate::records::{Conversion, OriginalEpochs, VERSION, brokers_with_replicas};
 use crate::znodes::{BROKERS, Znodes};
 
 /// More metadata records than an idle quorum writes in a month.
@@ -68,6 +68,7 @@ impl ExportOptions {
         let Conversion {
             cluster_id,
             image,
+            original_epochs,
             undecoded,
             ..
         } = Conversion::run(&znodes, &secrets, self.old.min_leader_epoch, &mut findings)?;
@@ -100,6 +101,7 @@ impl ExportOptions {
             1 + registrations * OFFSETS_PER_REGISTRATION,
             Quorum::of(&new),
             &image,
+            original_epochs,
         )?;
         crate::write_private(output, &serde_json::to_vec_pretty(&export)?)?;
         println!(
@@ -149,6 +151,8 @@ pub struct Export {
     /// The offset at which the metadata log starts. It is higher in each export after the old cluster has run again.
     pub metadata_offset: i64,
     pub time: SystemTime,
+    /// A log that has reached such an epoch shows that the export is outdated.
+    pub original_epochs: OriginalEpochs,
     /// Covers all but the time, so a repeated export has the same one.
     pub checksum: String,
     /// Values as in the metadata log, in Base64.
@@ -156,7 +160,13 @@ pub struct Export {
 }
 
 impl Export {
-    pub fn new(cluster_id: String, metadata_offset: i64, quorum: Quorum, image: &Image) -> Result<Self> {
+    pub fn new(
+        cluster_id: String,
+        metadata_offset: i64,
+        quorum: Quorum,
+        image: &Image,
+        original_epochs: OriginalEpochs,
+    ) -> Result<Self> {
         let records = image
             .records()
             .map(|record| Ok(BASE64_STANDARD.encode(record.encode(VERSION)?)))
@@ -166,6 +176,7 @@ impl Export {
             quorum,
             metadata_offset,
             time: SystemTime::now(),
+            original_epochs,
             checksum: String::new(),
             records,
         };
@@ -202,6 +213,8 @@ impl Export {
 
     fn compute_checksum(&self) -> String {
         let offset = self.metadata_offset.to_string();
+        let epochs = self.original_epochs.iter();
+        let epochs = Vec::from_iter(epochs.map(|(partition, epoch)| format!("{partition} {epoch}")));
         let parts = [
             &self.cluster_id,
             &offset,
@@ -209,6 +222,7 @@ impl Export {
             &self.quorum.controller_listener,
         ]
         .into_iter()
+        .chain(&epochs)
         .chain(&self.records);
         BASE64_STANDARD.encode(
             parts

@@ -33,7 +33,7 @@ use serde::{Deserialize, Serialize};
 use crate::export::{Export, Quorum};
 use crate::findings::Findings;
 use crate::partition_dirs::PartitionDirs;
-use crate::records::VERSION;
+use crate::records::{OriginalEpochs, VERSION};
 
 const META_PROPERTIES: &str = "meta.properties";
 const METADATA_LOG: &str = "__cluster_metadata-0";
@@ -111,6 +111,7 @@ impl Import {
         config: &BrokerConfig,
         cluster_id: &str,
         image: &Image,
+        original_epochs: &OriginalEpochs,
         export: Option<&Export>,
         findings: &mut Findings,
     ) -> Vec<Self> {
@@ -127,6 +128,7 @@ impl Import {
             let mut partitions = PartitionDirs {
                 node_id: config.node_id,
                 image,
+                original_epochs,
                 is_stopped: export.is_some(),
                 found: BTreeSet::new(),
             };
@@ -241,7 +243,14 @@ pub fn import(config: &BrokerConfig, export: &Export, open: OpenDisk<'_>) -> Res
 
     with_locks(config, || {
         let (image, mut findings) = (export.image()?, Findings::default());
-        let imports = Import::plan(config, &export.cluster_id, &image, Some(export), &mut findings);
+        let imports = Import::plan(
+            config,
+            &export.cluster_id,
+            &image,
+            &export.original_epochs,
+            Some(export),
+            &mut findings,
+        );
         findings.add_vendor_refusals(config);
         if config.is_broker && !config.log_dirs.iter().all(|dir| was_closed_cleanly(dir)) {
             findings.note("this broker was not stopped cleanly. If its machine has lost power, start it after the others, because it may lack records");

@@ -14,10 +14,12 @@ use ottla_storage::names::{PartitionDirName, file_name};
 use ottla_storage::{partition_metadata, read_topic_id};
 
 use crate::findings::Findings;
+use crate::records::OriginalEpochs;
 
 pub struct PartitionDirs<'a> {
     pub node_id: i32,
     pub image: &'a Image,
+    pub original_epochs: &'a OriginalEpochs,
     /// Whether the cluster has stopped, so that the image must be current.
     pub is_stopped: bool,
     pub found: BTreeSet<TopicPartition>,
@@ -77,18 +79,9 @@ impl PartitionDirs<'_> {
             }
             return Ok(None);
         };
-        // The exported epoch is one higher than that in ZooKeeper.
         let epochs = checkpointed_epochs(path);
-        if let Some((epoch, _)) = epochs.last().filter(|(epoch, _)| *epoch >= state.leader_epoch) {
-            let cause = if self.is_stopped {
-                "Export again if the cluster has run since the export"
-            } else {
-                "Repeat the check if a leader has just changed"
-            };
-            bail!(
-                "the log has leader epoch {epoch}, which ZooKeeper had not reached. {cause}. If it is left from a deleted topic, move it \
-                 away. If its znodes were rebuilt, pass --min-leader-epoch with a higher epoch to the check and the export"
-            );
+        if let Some((epoch, _)) = epochs.last() {
+            self.check_epoch(*epoch, self.original_epoch(&partition, state.leader_epoch))?;
         }
         if let Some((_, start_offset)) = epochs.first() {
             note_epoch_reset(path, *start_offset, state.leader_epoch, findings);
@@ -109,12 +102,36 @@ impl PartitionDirs<'_> {
         }
     }
 
+    /// Returns the epoch after that in ZooKeeper, or 0 for a partition without a state.
+    fn original_epoch(&self, partition: &TopicPartition, exported_epoch: i32) -> i32 {
+        let original = self
+            .original_epochs
+            .get(&format!("{}-{}", partition.topic, partition.partition));
+        original.copied().unwrap_or(exported_epoch)
+    }
+
+    /// Fails if the last epoch of a log is later than that in ZooKeeper.
+    fn check_epoch(&self, epoch: i32, original_epoch: i32) -> Result<()> {
+        let cause = if self.is_stopped {
+            "Export again if the cluster has run since the export"
+        } else {
+            "Repeat the check if a leader has just changed"
+        };
+        ensure!(
+            epoch < original_epoch,
+            "the log has leader epoch {epoch}, which ZooKeeper had not reached. {cause}. If it is left from a deleted topic, move it \
+             away. If its znodes were rebuilt, stop the cluster, and set leader_epoch in the state znode of the partition to {epoch} \
+             with zookeeper-shell.sh. Apache Kafka creates a missing state znode when it starts"
+        );
+        Ok(())
+    }
+
     /// Reports the in-sync replicas without a directory. Such a replica could become a leader without records.
     pub fn check_complete(&self, findings: &mut Findings) {
         for topic in self.image.topics.iter() {
             for (index, state) in &topic.partitions {
                 let partition = TopicPartition::new(&*topic.name, *index);
-                if state.leader_epoch > 0
+                if self.original_epoch(&partition, state.leader_epoch) > 0
                     && state.isr.contains(&self.node_id)
                     && !self.found.contains(&partition)
                 {

@@ -21,7 +21,7 @@ use crate::export::{Export, Quorum};
 use crate::findings::Findings;
 use crate::import::{Import, import, undo};
 use crate::new_config::NewConfig;
-use crate::records::Conversion;
+use crate::records::{Conversion, OriginalEpochs};
 use crate::znodes::Znodes;
 
 const VOTERS: &str = "1@localhost:9093";
@@ -40,10 +40,11 @@ const CLUSTER: [(&str, &str); 5] = [
 ];
 
 fn convert(more: &[(&str, &str)]) -> (Image, Findings) {
-    convert_from_epoch(0, more)
+    let (image, _, findings) = convert_from_epoch(0, more);
+    (image, findings)
 }
 
-fn convert_from_epoch(min_leader_epoch: i32, more: &[(&str, &str)]) -> (Image, Findings) {
+fn convert_from_epoch(min_leader_epoch: i32, more: &[(&str, &str)]) -> (Image, OriginalEpochs, Findings) {
     let znode = |&(path, text): &(&str, &str)| {
         (
             path.to_owned(),
@@ -58,12 +59,12 @@ fn convert_from_epoch(min_leader_epoch: i32, more: &[(&str, &str)]) -> (Image, F
         ..Znodes::default()
     };
     let mut findings = Findings::default();
-    (
-        Conversion::run(&znodes, &[], min_leader_epoch, &mut findings)
-            .unwrap()
-            .image,
-        findings,
-    )
+    let Conversion {
+        image,
+        original_epochs,
+        ..
+    } = Conversion::run(&znodes, &[], min_leader_epoch, &mut findings).unwrap();
+    (image, original_epochs, findings)
 }
 
 #[test]
@@ -236,7 +237,14 @@ impl Broker {
         ];
         let config =
             ottla_offline::config::load(None, &settings.map(|(key, value)| (key.to_owned(), value))).unwrap();
-        let export = Export::new("c".to_owned(), 1, Quorum::of(&config), &convert(&[]).0).unwrap();
+        let export = Export::new(
+            "c".to_owned(),
+            1,
+            Quorum::of(&config),
+            &convert(&[]).0,
+            OriginalEpochs::new(),
+        )
+        .unwrap();
         let this = Self {
             root,
             config: Arc::new(config),
@@ -415,7 +423,14 @@ fn the_partitions_that_depend_on_an_absent_broker_are_named() {
 fn the_directories_of_a_topic_with_a_problem_are_no_strays() {
     let (image, mut findings) = convert(&[("/brokers/topics/t", r#"{"partitions":{"0":[1,1,2],"1":[1]}}"#)]);
     let broker = Broker::new();
-    Import::plan(&broker.config, "c", &image, None, &mut findings);
+    Import::plan(
+        &broker.config,
+        "c",
+        &image,
+        &OriginalEpochs::new(),
+        None,
+        &mut findings,
+    );
 
     assert_eq!(findings.problems.len(), 1);
     assert!(!findings.notes.concat().contains("stray"), "{findings:?}");
@@ -437,12 +452,25 @@ fn an_epoch_from_before_a_reset_is_noted_until_the_epochs_are_raised() {
     broker.write("a/t-0/leader-epoch-checkpoint", "0\n1\n0 1\n");
 
     for (min_leader_epoch, is_noted) in [(0, true), (52, false)] {
-        let (image, mut findings) = convert_from_epoch(min_leader_epoch, &[]);
-        Import::plan(&broker.config, "c", &image, None, &mut findings);
+        let (image, original_epochs, mut findings) = convert_from_epoch(min_leader_epoch, &[]);
+        Import::plan(&broker.config, "c", &image, &original_epochs, None, &mut findings);
         assert_eq!(
             findings.notes.concat().contains("--min-leader-epoch 52"),
             is_noted
         );
         assert!(findings.problems.is_empty(), "{findings:?}");
+    }
+}
+
+#[test]
+fn raised_epochs_do_not_hide_an_outdated_export() {
+    for (epoch, is_current) in [(4, true), (9, false)] {
+        let mut broker = Broker::new();
+        let (image, original_epochs, _) = convert_from_epoch(52, &[]);
+        let quorum = Quorum::of(&broker.config);
+        broker.export = Export::new("c".to_owned(), 1, quorum, &image, original_epochs).unwrap();
+        broker.write("a/t-0/leader-epoch-checkpoint", &format!("0\n1\n{epoch} 0\n"));
+
+        assert_eq!(broker.import(NEVER).is_ok(), is_current, "{epoch}");
     }
 }

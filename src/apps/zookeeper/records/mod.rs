@@ -4,7 +4,7 @@ mod configs;
 mod security;
 mod topics;
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 
 use anyhow::{Context as _, Result};
 use ottla_base::Uuid;
@@ -23,9 +23,13 @@ use crate::znodes::{CONSUMERS, Znodes};
 /// 3.9-IV0, so that Apache Kafka 3.9 and 4 can take over.
 pub const VERSION: MetadataVersion = MetadataVersion(21);
 
+/// The leader epochs that partitions would have without `--min-leader-epoch`, by `topic-partition`. Contains only the raised ones.
+pub type OriginalEpochs = BTreeMap<String, i32>;
+
 pub struct Conversion<'a> {
     pub cluster_id: String,
     pub image: Image,
+    pub original_epochs: OriginalEpochs,
     /// The brokers with a password that none of the secrets decodes. It is missing from the image.
     pub undecoded: BTreeSet<i32>,
     znodes: &'a Znodes,
@@ -45,6 +49,7 @@ impl<'a> Conversion<'a> {
         let mut this = Self {
             cluster_id: znodes.cluster_id()?,
             image: Image::empty(),
+            original_epochs: OriginalEpochs::new(),
             undecoded: BTreeSet::new(),
             znodes,
             secrets,
