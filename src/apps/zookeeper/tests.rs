@@ -474,3 +474,17 @@ fn raised_epochs_do_not_hide_an_outdated_export() {
         assert_eq!(broker.import(NEVER).is_ok(), is_current, "{epoch}");
     }
 }
+
+#[test]
+fn deletion_is_advised_only_for_invalid_acls_and_settings() {
+    for (path, is_deletable) in [
+        ("/kafka-acl/Topic/t", true),
+        ("/config/topics/t", true),
+        ("/brokers/topics/t", false),
+        ("/brokers/topics/t/partitions/0/state", false),
+        ("/latest_producer_id_block", false),
+    ] {
+        let problems = convert(&[(path, "{")]).1.problems;
+        assert_eq!(problems[0].contains("delete"), is_deletable, "{problems:?}");
+    }
+}

@@ -131,11 +131,21 @@ impl Znodes {
 
 /// Parses JSON like Apache Kafka: a byte order mark and the text after the first value are ignored, and the last of equal keys counts.
 pub fn parse<T: DeserializeOwned>(znode: &Znode) -> Result<T> {
+    parse_with_advice(znode, "Correct this znode with zookeeper-shell.sh")
+}
+
+/// Like [`parse`], for ACLs and settings. Only these znodes can be deleted safely if they are invalid.
+pub fn parse_deletable<T: DeserializeOwned>(znode: &Znode) -> Result<T> {
+    let advice = "Apache Kafka 2.4 and later ignore this znode. Correct or delete it with zookeeper-shell.sh";
+    parse_with_advice(znode, advice)
+}
+
+fn parse_with_advice<T: DeserializeOwned>(znode: &Znode, advice: &str) -> Result<T> {
     let data = znode
         .data
         .strip_prefix("\u{feff}".as_bytes())
         .unwrap_or(&znode.data);
     let value = serde_json::Value::deserialize(&mut serde_json::Deserializer::from_slice(data))
-        .context("Apache Kafka 2.4 and later ignore this znode. Correct or delete it with zookeeper-shell.sh; it is not valid JSON")?;
+        .with_context(|| format!("{advice}; it is not valid JSON"))?;
     serde_json::from_value(value).context("invalid content")
 }

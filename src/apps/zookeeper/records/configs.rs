@@ -12,7 +12,7 @@ use serde::Deserialize;
 
 use super::{Conversion, url_decode};
 use crate::passwords;
-use crate::znodes::parse;
+use crate::znodes::parse_deletable;
 
 /// These dynamic configs lack the controller listener, so they are only in the new configuration files.
 pub const LISTENER_KEYS: [&str; 3] = [
@@ -56,7 +56,7 @@ impl ConfigZnode {
 
 impl Conversion<'_> {
     pub(super) fn config(&mut self, path: &str, znode: &Znode) -> Result<()> {
-        let values = || parse(znode).map(ConfigZnode::values);
+        let values = || parse_deletable(znode).map(ConfigZnode::values);
         match Vec::from_iter(path.split('/'))[..] {
             ["topics", name] if self.image.topics.by_name(name).is_some() => {
                 self.settings(path, ConfigKind::Topic, name, &values()?)

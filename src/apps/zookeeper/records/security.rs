@@ -11,7 +11,7 @@ use serde::Deserialize;
 
 use super::{Conversion, url_decode};
 use crate::passwords::field;
-use crate::znodes::parse;
+use crate::znodes::{parse, parse_deletable};
 
 /// The first code of an enumeration in the Kafka protocol, and the names from that code on.
 type Codes = (i8, &'static [&'static str]);
@@ -94,7 +94,7 @@ struct TokenZnode {
 /// Releases before 1.0.1 did not escape the backslashes in a principal. The supported releases ignore all ACLs of such a znode, so
 /// importing them would change the permissions.
 fn parse_acls(znode: &Znode) -> Result<AclsZnode> {
-    parse(znode).map_err(|error| {
+    parse_deletable(znode).map_err(|error| {
         let escaped = String::from_utf8_lossy(&znode.data).replace('\\', "\\\\");
         match serde_json::from_str::<AclsZnode>(&escaped) {
             Ok(_) => anyhow!(
