@@ -6,15 +6,31 @@
 const HIDDEN: &str = "[hidden]";
 /// Ends of the names of secret settings and JAAS options, in lower case.
 const SECRET_NAMES: [&str; 8] = [
-    "password=",
-    "secret=",
-    "token=",
-    "key=",
-    "jaas.config=",
-    "user.info=",
-    "connection.string=",
-    "credentials.json=",
+    "password",
+    "secret",
+    "token",
+    "key",
+    "jaas.config",
+    "user.info",
+    "connection.string",
+    "credentials.json",
 ];
+/// Ends of the names that also count before a colon. The shorter ones occur in sentences and file names, as in `server.key: not found`.
+const SECRET_SETTINGS: [&str; 11] = [
+    ".password",
+    ".secret",
+    ".token",
+    "keystore.key",
+    "secret.key",
+    "master.key",
+    "account.key",
+    "jaas.config",
+    "user.info",
+    "connection.string",
+    "secret.access.key",
+];
+/// A Kerberos option that is no secret.
+const STORE_KEY: &str = "storekey=true";
 /// The parser of JSON quotes a misplaced string after this text, such as credentials that were encoded twice.
 const QUOTED_JSON: &str = "invalid type: string ";
 /// Starts of the examples with which advice follows such a name.
@@ -22,12 +38,18 @@ const PLACEHOLDERS: [&str; 3] = ["...", "\"...", "<"];
 
 /// Returns the message without the credentials and queries of URLs, and without the text after the name of a secret.
 pub fn without_secrets(message: &str) -> String {
-    let lower_case = message.to_ascii_lowercase();
-    let names = SECRET_NAMES
-        .iter()
-        .chain([&QUOTED_JSON])
-        .flat_map(|name| lower_case.match_indices(name));
-    let parts = names.filter_map(|(start, name)| message.split_at_checked(start + name.len()));
+    // The replacement has the same length, so the positions also apply to the message.
+    let lower_case = message
+        .to_ascii_lowercase()
+        .replace(STORE_KEY, &"-".repeat(STORE_KEY.len()));
+    let quoted = lower_case
+        .match_indices(QUOTED_JSON)
+        .map(|(start, text)| start + text.len());
+    let starts = value_starts(&lower_case, &SECRET_NAMES, '=')
+        .into_iter()
+        .chain(value_starts(&lower_case, &SECRET_SETTINGS, ':'))
+        .chain(quoted);
+    let parts = starts.filter_map(|start| message.split_at_checked(start));
     let is_example = |value: &str| PLACEHOLDERS.iter().any(|start| value.starts_with(start));
 
     // A secret can contain any character, so its end is unknown.
@@ -43,8 +65,22 @@ pub fn without_secrets(message: &str) -> String {
 
 /// Returns whether the name of a setting suggests a secret. Plugins define settings whose types are unknown.
 pub fn is_secret_name(key: &str) -> bool {
-    let assignment = format!("{}=", key.to_ascii_lowercase());
-    SECRET_NAMES.iter().any(|name| assignment.ends_with(name))
+    let key = key.to_ascii_lowercase();
+    SECRET_NAMES.iter().any(|name| key.ends_with(name))
+}
+
+/// Returns the position after each `separator` that follows one of the names. White space may come between them.
+fn value_starts(text: &str, names: &[&str], separator: char) -> Vec<usize> {
+    let follows_name = |position: &usize| {
+        let before = text.get(..*position).unwrap_or_default().trim_end();
+        names.iter().any(|name| before.ends_with(name))
+    };
+
+    let positions = text.match_indices(separator).map(|(position, _)| position);
+    positions
+        .filter(follows_name)
+        .map(|position| position + separator.len_utf8())
+        .collect()
 }
 
 fn without_credentials(word: &str) -> String {
@@ -87,6 +123,10 @@ mod tests {
             ("s3://a:b/c@d/e is invalid", "s3://[hidden]@d/e is invalid"),
             ("https://a/b?sig=c fails", "https://a/b?[hidden] fails"),
             ("add password=... here", "add password=... here"),
+            ("8ssl.key.password = b", "8ssl.key.password =[hidden]"),
+            ("8ssl.key.password: b", "8ssl.key.password:[hidden]"),
+            ("a/server.key: not found", "a/server.key: not found"),
+            ("storeKey=true apiKey=b", "storeKey=true apiKey=[hidden]"),
             ("A://a:1 and 1@b:2", "A://a:1 and 1@b:2"),
         ] {
             assert_eq!(without_secrets(message), expected);

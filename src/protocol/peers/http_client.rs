@@ -78,7 +78,12 @@ impl HttpClient {
         let url = url.map_err(|error| SettingError::new(key, format!("no URL: {error}")))?;
         let tls = if url.scheme() == Some(&Scheme::HTTPS) {
             let stores = Stores::open(location.tls.map(|tls| *tls));
-            Some(stores.map_err(|error| SettingError::new(key, error))?)
+            // The inner error has no secrets. A second filter would hide the reason after `ssl.truststore.password:`.
+            Some(stores.map_err(|error: SettingError| {
+                let mut outer = SettingError::new(key, "");
+                outer.problem = error.to_string();
+                outer
+            })?)
         } else {
             None
         };

@@ -56,17 +56,21 @@ impl Changes {
 fn parse(text: &str) -> Result<BTreeMap<String, String>, Stop> {
     // Java's `split` drops empty items at the end.
     let text = text.trim_end_matches(',');
-    let pair = |item: &str| match split_outside_brackets(item, '=').as_slice() {
+    let pair = |(item, number): (&str, usize)| match split_outside_brackets(item, '=').as_slice() {
         [key, value] => Ok((
             key.trim().to_owned(),
             value.replace(['[', ']'], "").trim().to_owned(),
         )),
+        // The item may be the part of a password after a comma, so the message does not quote it.
         _ => Err(Stop::Failed(format!(
-            "Invalid entity config '{}': expected key=value, or key=[value,value] for a value with commas",
-            ottla_config::without_secrets(item)
+            "Invalid entity config in item {number}: expected key=value, or key=[value,value] for a value with commas"
         ))),
     };
-    split_outside_brackets(text, ',').into_iter().map(pair).collect()
+    split_outside_brackets(text, ',')
+        .into_iter()
+        .zip(1..)
+        .map(pair)
+        .collect()
 }
 
 fn split_outside_brackets(text: &str, separator: char) -> Vec<&str> {
@@ -93,5 +97,16 @@ mod tests {
         for invalid in ["", "a", "a=b=c", "a=1,,b=2"] {
             assert!(parse(invalid).is_err(), "{invalid}");
         }
+    }
+
+    #[test]
+    fn an_invalid_item_is_not_quoted() {
+        let Err(Stop::Failed(message)) = parse("ssl.key.password=ab,s3cret") else {
+            panic!("the item was accepted");
+        };
+        assert!(
+            message.contains("item 2") && !message.contains("s3cret"),
+            "{message}"
+        );
     }
 }

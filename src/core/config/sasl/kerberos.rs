@@ -393,7 +393,7 @@ mod tests {
             ),
             (
                 &[(JAAS, &format!("{MODULE} useTicketCache=true;"))],
-                "GSSAPI requires useKeyTab=true",
+                "GSSAPI requires useKeyTab=true storeKey=true keyTab=",
             ),
             (
                 &[(JAAS, &full.replace("@R", ""))],
