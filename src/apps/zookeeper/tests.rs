@@ -488,3 +488,15 @@ fn deletion_is_advised_only_for_invalid_acls_and_settings() {
         assert_eq!(problems[0].contains("delete"), is_deletable, "{problems:?}");
     }
 }
+
+#[test]
+fn the_epoch_of_a_partition_without_a_state_is_raised() {
+    let (image, original_epochs, mut findings) = convert_from_epoch(52, &[]);
+    assert_eq!(image.partition("t", 1).unwrap().leader_epoch, 52);
+
+    // It has never had a leader, so it needs no directory.
+    let broker = Broker::new();
+    fs::remove_dir_all(broker.root.path().join("b/t-1")).unwrap();
+    Import::plan(&broker.config, "c", &image, &original_epochs, None, &mut findings);
+    assert!(findings.problems.is_empty(), "{findings:?}");
+}

@@ -143,12 +143,14 @@ impl Conversion<'_> {
             record.leader_recovery_state = state.leader_recovery_state;
             record.leader_epoch = state.leader_epoch.saturating_add(1);
             record.partition_epoch = znode.version.saturating_add(1);
-            if record.leader_epoch < self.min_leader_epoch {
-                self.original_epochs
-                    .insert(format!("{name}-{partition_id}"), record.leader_epoch);
-                record.leader_epoch = self.min_leader_epoch;
-            }
         }
+
+        if record.leader_epoch < self.min_leader_epoch {
+            self.original_epochs
+                .insert(format!("{name}-{partition_id}"), record.leader_epoch);
+            record.leader_epoch = self.min_leader_epoch;
+        }
+
         if record.isr.is_empty() {
             self.findings.problem(format!(
                 "{name}-{partition_id} has no in-sync replica. Run an unclean election, or delete the topic"
