@@ -91,11 +91,8 @@ fn a_replica_that_cannot_copy_a_later_epoch_is_a_health_problem() {
     let _follower = add_replica(&at, &ottla, &[]);
 
     wait_until(|| {
-        ottla
-            .spawn("cluster health")
-            .finish()
-            .1
-            .contains("leader epoch 51")
+        let report = ottla.spawn("cluster health").finish().1;
+        report.contains("leader epoch 51") && report.contains("retention")
     });
     let segment = fs::read(leader.data().join(SEGMENT)).unwrap();
     assert!(segment.starts_with(&segment_with(&epochs)));

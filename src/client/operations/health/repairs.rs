@@ -86,11 +86,12 @@ pub(super) fn stalls(brokers: &BTreeMap<i32, Status>) -> impl Iterator<Item = Pr
     brokers.iter().filter_map(|(broker, status)| {
         let first = status.stalls.first()?;
         let cause = match first.later_epoch {
-            Some(epoch) => format!("the next batch has leader epoch {epoch}, which the partition has not reached"),
-            None => "it truncates the records that it has just fetched".to_owned(),
+            Some(epoch) => format!("the next batch has leader epoch {epoch}, which the partition has not reached. It continues once retention has \
+                 deleted the batch, or once leader changes have raised the epoch that far"),
+            None => "it truncates the records that it has just fetched. Check the leader with: ottla scrub".to_owned(),
         };
         let message = format!(
-            "Broker {broker} cannot catch up with {}. {}-{} stops at offset {}: {cause}. Check the leader with: ottla scrub",
+            "Broker {broker} cannot catch up with {}. {}-{} stops at offset {}: {cause}",
             count(status.stalls.len(), "partition"),
             first.topic,
             first.partition,
