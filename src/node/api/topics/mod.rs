@@ -32,18 +32,6 @@ fn check_partition_count(image: &Image, requested: usize) -> Result<(), Problem>
     }
 }
 
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn a_request_may_name_some_partitions_that_do_not_exist() {
-        assert_eq!(check_partition_count(&Image::empty(), 10_000), Ok(()));
-        let refused = check_partition_count(&Image::empty(), 10_001).map_err(|problem| problem.code);
-        assert_eq!(refused, Err(ErrorCode::PolicyViolation));
-    }
-}
-
 /// Groups values by topic name. Adjacent partitions that share their name cost one lookup, however long it is.
 pub(crate) fn group_by_topic<T>(
     values: impl IntoIterator<Item = (TopicPartition, T)>,
@@ -58,4 +46,16 @@ pub(crate) fn group_by_topic<T>(
         }
     }
     topics
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_request_may_name_some_partitions_that_do_not_exist() {
+        assert_eq!(check_partition_count(&Image::empty(), 10_000), Ok(()));
+        let refused = check_partition_count(&Image::empty(), 10_001).map_err(|problem| problem.code);
+        assert_eq!(refused, Err(ErrorCode::PolicyViolation));
+    }
 }
