@@ -11,7 +11,7 @@ use anyhow::{Context as _, Result, ensure};
 use ottla_broker::Preflight;
 use ottla_config::compound_values::{Voter, parse_voter};
 use ottla_config::tls::ClientAuth;
-use ottla_config::{ANONYMOUS, Address, AuthorizerSettings, BrokerConfig, EffectiveConfig, SaslMechanism};
+use ottla_config::{ANONYMOUS, Address, AuthorizerSettings, BrokerConfig, SaslMechanism};
 use ottla_metadata::Image;
 use serde::Deserialize;
 
@@ -223,7 +223,7 @@ pub fn check_controller_login(config: &BrokerConfig) -> Option<String> {
     }
 
     let authorizer = AuthorizerSettings::of(config)?;
-    let client_auth = EffectiveConfig::of_file(Arc::new(config.clone())).tls_client_auth(&link.listener);
+    let client_auth = config.tls_client_auth(&link.listener);
     let has_certificate = link.tls.is_some() && client_auth != ClientAuth::None;
     (!has_certificate && !authorizer.super_users.iter().any(|user| user == ANONYMOUS))
         .then(|| format!("{MUST_AUTHENTICATE}. {GUIDE}"))

@@ -186,6 +186,15 @@ fn public_clients(listener: &Listener) -> SettingError {
     SettingError::new(TRUSTSTORE.location, why)
 }
 
+impl BrokerConfig {
+    /// Returns the `ssl.client.auth` of a listener, even if its other TLS settings are invalid.
+    pub fn tls_client_auth(&self, listener: &Listener) -> ClientAuth {
+        let config = self.for_listener(listener);
+        let lookup = &|key: &str| config.raw_value(key);
+        Reader { lookup, listener }.client_auth()
+    }
+}
+
 impl EffectiveConfig {
     /// Returns the dynamic settings for the stores of the listeners that `prefix` selects, with the secrets from config providers. Blocks.
     pub(super) fn dynamic_tls(
