@@ -14,7 +14,7 @@ use std::thread;
 use std::time::{Duration, Instant};
 
 use kafka_protocol::messages::{
-    CreateTopicsResponse, FetchResponse, InitProducerIdResponse, ProduceResponse,
+    ApiKey, CreateTopicsResponse, FetchResponse, InitProducerIdResponse, ProduceResponse,
 };
 use kafka_protocol::protocol::Decodable;
 use ottla_api::table::{Row, Scope, rows};
@@ -263,6 +263,8 @@ fn is_proportional(request: &Request, cost: &Cost) -> bool {
     };
     let response_bytes_max = fixed_bytes + ELEMENTS * element_bytes;
     let log_lines_max = match request.elements {
+        // Like Apache Kafka, DeleteTopics logs the denials of both Describe and Delete.
+        Elements::Distinct if request.message.key == ApiKey::DeleteTopics as i16 => 2 * ELEMENTS + 20,
         Elements::Distinct => ELEMENTS + 20,
         Elements::Repeated => 20,
     };
