@@ -1,6 +1,6 @@
 //! Network layer: listeners, connections and their limits. It handles frames; a [`ottla_wire::service::Service`] answers them.
 //!
-//! Each connection is one task ([`connection`]). It reads frames into a buffer that grows with the bytes received
+//! Each connection is one task (`connection`). It reads frames into a buffer that grows with the bytes received
 //! ([`inbound`], `buffers`), starts the requests in order, tracks those in flight (`in_flight`), and writes the
 //! responses in order with `sendmsg` and `sendfile` (`outbound`) without blocking on a disk (`page_residency`). The
 //! `transport` is plain TCP or `tls`.
