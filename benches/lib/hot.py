@@ -1,6 +1,6 @@
 """Produce and fetch at full speed or at a fixed rate. rows.py defines the load, and benches/driver generates it.
 
-The floor is a server without a protocol (benches/driver/src/floor.rs). It receives data, computes checksums and writes to a file, and at a fixed
+The floor is a server without a protocol (benches/driver/src/floor/mod.rs). It receives data, computes checksums and writes to a file, and at a fixed
 rate also sends the data to a waiting consumer. For reads, it sends a file with `sendfile`. For compressed batches, it is the decoder alone. CPU
 is measured for the serving process, and for the floor for its serving threads. Memory that the machine has not used before is several times more
 expensive, so a file of the size of the run is written and removed before each run.

@@ -4,9 +4,6 @@
 //! without all nodes that have one. The leaders move off these nodes, and return gradually after the directive has been deleted or
 //! has expired. The order of the replicas does not change.
 
-#[cfg(test)]
-mod tests;
-
 use std::collections::{BTreeMap, BTreeSet};
 
 use ottla_base::{ErrorCode, TopicIdPartition};
@@ -244,5 +241,504 @@ impl Controller {
         self.displaced
             .retain(|id, passes| image.brokers.contains_key(id) && *passes < WAITING_PASSES_MAX);
         recovered
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    //! Tests of maintenance, and of the controller's other rules for the balancer.
+
+    use ottla_base::{TopicPartition, Uuid};
+    use ottla_config::alter::{Change, Op};
+
+    use super::*;
+    use crate::controller::tests::{config, elr_cluster, image_of, topic};
+    use crate::controller::{CreateTopic, ElectionKind, Reassignment, Voters, unlimited};
+    use crate::delta::Delta;
+    use crate::records::{PartitionChangeRecord, PartitionRecord, TopicRecord};
+
+    const BROKERS: [(i32, bool); 4] = [(1, false), (2, false), (3, false), (4, false)];
+    const UNTIL_100: &str = "100";
+    const UNAVAILABLE: &str = "100,allow-unavailable";
+
+    /// Four brokers with `min.insync.replicas=2`, at the time 0.
+    struct Cluster {
+        controller: Controller,
+        image: Image,
+        options: AlterOptions,
+    }
+
+    impl Cluster {
+        fn new() -> Self {
+            Self::of(elr_cluster(&BROKERS))
+        }
+
+        fn of(image: Image) -> Self {
+            let mut controller = Controller::new(config(), 1);
+            controller.activate(&image, 0);
+            let options = AlterOptions {
+                may_change_balancer: true,
+                ..AlterOptions::default()
+            };
+            let mut cluster = Self {
+                controller,
+                image,
+                options,
+            };
+            cluster.store(&ConfigResource::cluster_default(), "min.insync.replicas", "2");
+            cluster
+        }
+
+        fn apply(&mut self, records: Vec<Record>) -> Delta {
+            let mut delta = Delta::default();
+            for record in records {
+                self.image
+                    .apply(&record, self.image.offset + 1, &mut delta)
+                    .unwrap();
+            }
+            delta
+        }
+
+        /// Writes a config without validation, as Apache Kafka's controller does.
+        fn store(&mut self, resource: &ConfigResource, name: &str, value: &str) -> Delta {
+            self.apply(vec![config_record(
+                resource,
+                name.to_owned(),
+                Some(value.to_owned()),
+            )])
+        }
+
+        /// The first member of the ISR is the leader.
+        fn create(&mut self, name: &str, partitions: i32, replicas: &[i32], isr: &[i32]) {
+            let topic_id = Uuid::from_u128(1000 + self.image.topics.len() as u128);
+            let partitions = (0..partitions).map(|partition_id| PartitionRecord {
+                partition_id,
+                topic_id,
+                replicas: replicas.to_vec(),
+                isr: isr.to_vec(),
+                leader: isr[0],
+                ..PartitionRecord::default()
+            });
+            let name = name.to_owned();
+            self.apply(vec![TopicRecord { name, topic_id }.into()]);
+            self.apply(partitions.map(Record::from).collect());
+        }
+
+        fn set_isr(&mut self, name: &str, isr: &[i32]) {
+            let change = PartitionChangeRecord {
+                topic_id: self.image.topics.by_name(name).unwrap().id,
+                partition_id: 0,
+                isr: Some(isr.to_vec()),
+                ..PartitionChangeRecord::default()
+            };
+            self.apply(vec![change.into()]);
+        }
+
+        fn fence(&mut self, id: i32) {
+            let outcome = self.controller.fence(&self.image, &self.image.brokers[&id]);
+            self.apply(outcome.unwrap().records);
+        }
+
+        /// Sets or deletes the directives of these nodes in one request.
+        fn alter(&mut self, nodes: &[i32], value: Option<&str>) -> Result<(), Problem> {
+            let change = |id: &i32| Change {
+                key: Directive::Maintenance(*id).to_string(),
+                op: if value.is_some() { Op::Set } else { Op::Delete },
+                value: value.map(str::to_owned),
+            };
+            let resources = [(
+                ConfigResource::cluster_default(),
+                nodes.iter().map(change).collect(),
+            )];
+            let mut outcome =
+                self.controller
+                    .incremental_alter_configs(&self.image, &resources, &self.options);
+            self.apply(outcome.records);
+            outcome.response.pop().unwrap().1
+        }
+
+        fn begin(&mut self, nodes: &[i32]) {
+            self.alter(nodes, Some(UNTIL_100)).unwrap();
+        }
+
+        #[track_caller]
+        fn refusal(&mut self, nodes: &[i32], value: &str) -> String {
+            let before = self.image.offset;
+            let problem = self.alter(nodes, Some(value)).unwrap_err();
+            assert_eq!(
+                (problem.code, self.image.offset),
+                (ErrorCode::PolicyViolation, before)
+            );
+            problem.message
+        }
+
+        fn pass(&mut self, now_ms: i64) -> Vec<i32> {
+            let outcome = self.controller.run_maintenance(&self.image, now_ms);
+            self.apply(outcome.records);
+            outcome.response
+        }
+
+        fn leader(&self, name: &str) -> i32 {
+            self.image.partition(name, 0).unwrap().leader
+        }
+
+        fn led_by(&self, id: i32) -> usize {
+            let partitions = self
+                .image
+                .topics
+                .iter()
+                .flat_map(|topic| topic.partitions.values());
+            partitions.filter(|partition| partition.leader == id).count()
+        }
+
+        fn configs(&self, resource: &ConfigResource) -> Vec<String> {
+            let configs = self.image.configs.get(resource).iter();
+            configs.map(|(name, value)| format!("{name}={value}")).collect()
+        }
+    }
+
+    #[test]
+    fn of_two_nodes_that_share_a_partition_only_one_gets_the_lock() {
+        let mut cluster = Cluster::new();
+        cluster.create("t", 12, &[1, 2, 3], &[1, 2, 3]);
+        assert!(
+            cluster
+                .refusal(&[1, 2], UNTIL_100)
+                .starts_with("12 partitions would have fewer")
+        );
+        cluster.begin(&[1, 4]);
+        for value in [UNTIL_100, UNAVAILABLE] {
+            let message = cluster.refusal(&[2], value);
+            assert!(
+                message.ends_with("t-9 and 2 more; already in maintenance: 1,4"),
+                "{message}"
+            );
+        }
+        cluster.alter(&[1], None).unwrap();
+        cluster.begin(&[2]);
+    }
+
+    #[test]
+    fn a_renewal_is_checked_again_but_a_repeated_request_is_not() {
+        let mut cluster = Cluster::new();
+        cluster.create("t", 1, &[1, 2, 3], &[1, 2, 3]);
+        cluster.begin(&[1]);
+        cluster.fence(3);
+        cluster.begin(&[1]);
+        cluster.refusal(&[1], "101");
+    }
+
+    #[test]
+    fn a_broker_that_is_out_of_sync_or_fenced_can_be_stopped() {
+        let mut cluster = Cluster::of(image_of(&BROKERS, &[("metadata.version", 30)]));
+        cluster.create("t", 1, &[1, 2, 3], &[1, 2]);
+        cluster.create("offline", 1, &[4], &[4]);
+        cluster.fence(4);
+        assert_eq!(cluster.image.partition("offline", 0).unwrap().isr, [4]);
+        cluster.refusal(&[2], UNTIL_100);
+        cluster.begin(&[3, 4]);
+    }
+
+    #[test]
+    fn a_running_member_of_the_elr_is_needed() {
+        let mut cluster = Cluster::new();
+        cluster.create("t", 1, &[1, 2, 3], &[1, 2]);
+        let leave = cluster.controller.partitions_without(&cluster.image, 2);
+        cluster.apply(leave);
+        assert_eq!(cluster.image.partition("t", 0).unwrap().elr, [2]);
+        cluster.refusal(&[2], UNTIL_100);
+        cluster.begin(&[3]);
+        cluster.fence(2);
+        cluster.begin(&[2]);
+    }
+
+    #[test]
+    fn a_suspected_broker_does_not_count_as_in_sync() {
+        let mut cluster = Cluster::new();
+        cluster.create("t", 1, &[1, 2, 3], &[1, 2, 3]);
+        cluster.controller.sessions.get_mut(&3).unwrap().is_suspected = true;
+        cluster.refusal(&[1], UNTIL_100);
+    }
+
+    #[test]
+    fn partitions_without_a_spare_replica_need_the_option_and_lose_one_replica_at_a_time() {
+        let mut cluster = Cluster::new();
+        cluster.create("single", 1, &[1], &[1]);
+        cluster.create("pair", 1, &[1, 2], &[1, 2]);
+        let message = cluster.refusal(&[1], UNTIL_100);
+        assert!(
+            message.starts_with("2 partitions would become unavailable"),
+            "{message}"
+        );
+        cluster.alter(&[1], Some(UNAVAILABLE)).unwrap();
+        assert_eq!((cluster.leader("single"), cluster.leader("pair")), (1, 2));
+        cluster.refusal(&[2], UNAVAILABLE);
+    }
+
+    #[test]
+    fn the_quorum_keeps_a_caught_up_majority() {
+        let mut cluster = Cluster::new();
+        let voters = |all: &[i32], caught_up: &[i32]| Voters {
+            all: all.to_vec(),
+            caught_up: caught_up.to_vec(),
+        };
+        cluster.options.voters = voters(&[1, 2, 3], &[1, 2]);
+        assert!(
+            cluster
+                .refusal(&[1], UNAVAILABLE)
+                .ends_with("of the voters 1,2,3, caught up: 1,2")
+        );
+        cluster.begin(&[3, 4]);
+        cluster.options.voters = voters(&[1, 2, 3], &[1, 2, 3]);
+        cluster.refusal(&[1], UNTIL_100);
+        cluster.options.voters = voters(&[1], &[1]);
+        assert!(cluster.refusal(&[1], UNTIL_100).contains("fewer than 3 voters"));
+        cluster.alter(&[1], Some(UNAVAILABLE)).unwrap();
+    }
+
+    #[test]
+    fn unknown_nodes_and_past_times_are_rejected_and_a_dry_run_changes_nothing() {
+        let mut cluster = Cluster::new();
+        cluster.create("t", 1, &[1, 2, 3], &[1, 2, 3]);
+        let mut code = |id, value| cluster.alter(&[id], Some(value)).unwrap_err().code;
+        assert_eq!(code(7, UNTIL_100), ErrorCode::BrokerIdNotRegistered);
+        assert_eq!(code(1, "0"), ErrorCode::InvalidConfig);
+        cluster.options.validate_only = true;
+        cluster.begin(&[1]);
+        assert_eq!((cluster.leader("t"), nodes(&cluster.image).count()), (1, 0));
+    }
+
+    #[test]
+    fn a_broker_in_maintenance_is_the_last_choice() {
+        let mut cluster = Cluster::new();
+        cluster.create("t", 1, &[1, 2, 3], &[1, 2, 3]);
+        cluster.begin(&[1]);
+        let partition = cluster.image.partition("t", 0).unwrap();
+        assert_eq!(
+            (partition.leader, &partition.replicas[..], &partition.isr[..]),
+            (2, &[1, 2, 3][..], &[1, 2, 3][..])
+        );
+        assert_eq!(cluster.controller.balance_leaders(&cluster.image).records, []);
+        let election = cluster
+            .controller
+            .elect_leaders(&cluster.image, ElectionKind::Preferred, None);
+        assert_eq!(
+            election.response[0].1.as_ref().unwrap_err().code,
+            ErrorCode::PreferredLeaderNotAvailable
+        );
+        let new = CreateTopic {
+            assignments: vec![(0, vec![1, 4])],
+            replication_factor: -1,
+            ..topic("new", -1)
+        };
+        let created = cluster
+            .controller
+            .create_topics(&cluster.image, &[new], false, &mut unlimited);
+        cluster.apply(created.records);
+        assert_eq!(cluster.leader("new"), 4);
+        cluster.fence(2);
+        assert_eq!(cluster.leader("t"), 3);
+        cluster.fence(3);
+        cluster.pass(0);
+        assert_eq!(cluster.leader("t"), 1);
+    }
+
+    #[test]
+    fn a_leader_moves_away_as_soon_as_another_replica_is_in_sync() {
+        let mut cluster = Cluster::new();
+        cluster.begin(&[1]);
+        cluster.create("t", 1, &[1, 2, 3], &[1]);
+        cluster.pass(0);
+        assert_eq!(cluster.leader("t"), 1);
+        cluster.set_isr("t", &[1, 3]);
+        cluster.pass(0);
+        assert_eq!(cluster.leader("t"), 3);
+    }
+
+    #[test]
+    fn leaders_return_gradually_when_the_broker_is_in_all_isrs() {
+        let mut cluster = Cluster::new();
+        cluster.create("t", 120, &[1, 2, 3], &[1, 2, 3]);
+        cluster.create("behind", 1, &[2, 3, 1], &[2, 3]);
+        cluster.begin(&[1]);
+        // A new active controller continues.
+        cluster.controller = Controller::new(config(), 2);
+        cluster.controller.activate(&cluster.image, 0);
+        assert_eq!(cluster.pass(99), [0; 0]);
+        assert_eq!(cluster.pass(100), [1]);
+        cluster.pass(101);
+        assert_eq!(cluster.controller.balance_leaders(&cluster.image).records, []);
+        assert_eq!((cluster.led_by(1), nodes(&cluster.image).count()), (0, 0));
+        cluster.set_isr("behind", &[2, 3, 1]);
+        for expected in [50, 100, 120] {
+            cluster.pass(102);
+            assert_eq!(cluster.led_by(1), expected);
+        }
+        assert!(cluster.controller.displaced.is_empty());
+    }
+
+    #[test]
+    fn a_replica_that_never_catches_up_does_not_keep_all_leaders_away() {
+        let mut cluster = Cluster::new();
+        cluster.create("t", 1, &[1, 2, 3], &[1, 2, 3]);
+        cluster.create("behind", 1, &[2, 3, 1], &[2, 3]);
+        cluster.begin(&[1]);
+        cluster.alter(&[1], None).unwrap();
+        for _ in 0..WAITING_PASSES_MAX {
+            assert_eq!(cluster.controller.balance_leaders(&cluster.image).records, []);
+            cluster.pass(0);
+        }
+        assert_eq!(
+            cluster.controller.balance_leaders(&cluster.image).records.len(),
+            1
+        );
+    }
+
+    #[test]
+    fn an_invalid_directive_expires_at_once() {
+        let mut cluster = Cluster::new();
+        cluster.store(
+            &ConfigResource::cluster_default(),
+            &Directive::Maintenance(1).to_string(),
+            "soon",
+        );
+        assert_eq!(cluster.pass(0), [1]);
+    }
+
+    #[test]
+    fn keys_of_the_balancer_reconfigure_nothing_and_need_the_permission() {
+        let mut cluster = Cluster::new();
+        let (all, paused) = (ConfigResource::cluster_default(), Directive::Paused.to_string());
+        let delta = cluster.store(&all, &paused, "true");
+        assert!(delta.is_empty());
+        cluster.store(&all, "unclean.leader.election.enable", "true");
+        let effective = cluster.controller.effective(&cluster.image);
+        assert_eq!(ottla_config::describe::cluster_default(&effective).len(), 2);
+        cluster.options.may_change_balancer = false;
+        let refused = cluster.alter(&[1], Some(UNTIL_100)).unwrap_err();
+        assert_eq!(refused.code, ErrorCode::ClusterAuthorizationFailed);
+    }
+
+    #[test]
+    fn the_old_alter_configs_request_changes_no_key_of_the_balancer() {
+        let mut cluster = Cluster::new();
+        let (all, broker) = (ConfigResource::cluster_default(), ConfigResource::broker(1));
+        cluster.begin(&[1]);
+        cluster.store(&all, "ottla.balancer.auto", "disks");
+        cluster.store(&all, "log.retention.ms", "7");
+        cluster.store(&broker, "ottla.balancer.owns.cordon.2a", "true");
+        let stale_copy = [
+            ("min.insync.replicas", "2"),
+            ("ottla.balancer.auto", "load"),
+            ("ottla.balancer.drain.3", "true"),
+            ("ottla.balancer.maintenance.2", "0"),
+        ];
+        let stale_copy = stale_copy.map(|(name, value)| (name.to_owned(), value.to_owned()));
+        let resources = [
+            (all.clone(), stale_copy.into()),
+            (broker.clone(), BTreeMap::new()),
+        ];
+        let outcome = cluster
+            .controller
+            .alter_configs(&cluster.image, &resources, &AlterOptions::default());
+        assert!(outcome.response.iter().all(|(_, result)| result.is_ok()));
+        cluster.apply(outcome.records);
+        let kept = [
+            "min.insync.replicas=2",
+            "ottla.balancer.auto=disks",
+            "ottla.balancer.maintenance.1=100",
+        ];
+        assert_eq!(cluster.configs(&all), kept);
+        assert_eq!(cluster.configs(&broker), ["ottla.balancer.owns.cordon.2a=true"]);
+    }
+
+    #[test]
+    fn new_partitions_avoid_draining_brokers_without_cordoning() {
+        let mut cluster = Cluster::of(image_of(&BROKERS, &[("metadata.version", 29)]));
+        assert!(!cluster.image.features.metadata_version().has_cordoned_dirs());
+        cluster.store(
+            &ConfigResource::cluster_default(),
+            &Directive::Drain(2).to_string(),
+            "true",
+        );
+        let mut place = |factor| cluster.controller.place(&cluster.image, 8, factor);
+        assert!(!place(3).unwrap().concat().contains(&2));
+        assert!(
+            place(4)
+                .unwrap_err()
+                .message
+                .ends_with("Broker 2 is being decommissioned.")
+        );
+    }
+
+    #[test]
+    fn the_unregistration_deletes_only_the_configs_that_the_balancer_owns() {
+        const LEADER: &str = "leader.replication.throttled.rate";
+        const FOLLOWER: &str = "follower.replication.throttled.rate";
+        let mut cluster = Cluster::new();
+        for (id, cordoned, owned, remaining) in [
+            (1, "*", "*", None),
+            (2, "/a, /b", "/a", Some("cordoned.log.dirs=/b")),
+        ] {
+            let broker = ConfigResource::broker(id);
+            let rates = [LEADER, FOLLOWER].map(|key| Directive::OwnsRate(key.to_owned(), 5));
+            for directive in rates.into_iter().chain([Directive::OwnsCordon(owned.to_owned())]) {
+                cluster.store(&broker, &directive.to_string(), "true");
+            }
+            for (name, value) in [(LEADER, "5"), (FOLLOWER, "6"), ("cordoned.log.dirs", cordoned)] {
+                cluster.store(&broker, name, value);
+            }
+            let outcome = cluster.controller.unregister_broker(&cluster.image, id, 0);
+            cluster.apply(outcome.unwrap().records);
+            let expected = remaining
+                .map(str::to_owned)
+                .into_iter()
+                .chain([format!("{FOLLOWER}=6")]);
+            assert_eq!(cluster.configs(&broker), expected.collect::<Vec<_>>());
+        }
+    }
+
+    #[test]
+    fn a_reassignment_with_expected_replicas_is_a_compare_and_set() {
+        let mut cluster = Cluster::new();
+        cluster.create("t", 1, &[1, 2], &[1, 2]);
+        let mut reassign = |expected: &[i32], target: Option<&[i32]>| {
+            let request = Reassignment {
+                partition: TopicPartition::new("t", 0),
+                replicas: target.map(<[i32]>::to_vec),
+                expected: Some(expected.to_vec()),
+            };
+            let mut outcome = cluster
+                .controller
+                .alter_reassignments(&cluster.image, &[request], true);
+            cluster.apply(outcome.records);
+            outcome.response.pop().unwrap().1.map_err(|problem| problem.code)
+        };
+        assert_eq!(
+            reassign(&[2, 1], Some(&[1, 3])),
+            Err(ErrorCode::InvalidUpdateVersion)
+        );
+        assert_eq!(reassign(&[1, 2], Some(&[1, 3])), Ok(()));
+        assert_eq!(
+            reassign(&[1, 3, 2], Some(&[1, 4])),
+            Err(ErrorCode::ReassignmentInProgress)
+        );
+        assert_eq!(reassign(&[1, 2], None), Err(ErrorCode::InvalidUpdateVersion));
+        assert_eq!(reassign(&[1, 3, 2], None), Ok(()));
+    }
+
+    #[test]
+    fn the_passes_of_the_leader_balancer_continue_and_then_start_again() {
+        let mut cluster = Cluster::new();
+        let mut pass = |new_topic, partitions| {
+            cluster.create(new_topic, partitions, &[1, 2], &[2, 1]);
+            let outcome = cluster.controller.balance_leaders(&cluster.image);
+            let result = (outcome.records.len(), outcome.response);
+            cluster.apply(outcome.records);
+            result
+        };
+        assert_eq!(pass("b", 1500), (1000, true));
+        assert_eq!(pass("a", 7), (500, false));
+        assert_eq!(pass("c", 1), (8, false));
     }
 }

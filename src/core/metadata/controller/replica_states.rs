@@ -3,9 +3,6 @@
 //! Elections, placement, reassignments and the maintenance lock derive their choices from it. `docs/operating/replica-states.md` has the
 //! resulting table.
 
-#[cfg(test)]
-mod tests;
-
 use std::fmt;
 use std::sync::Arc;
 
@@ -109,5 +106,464 @@ impl ReplicaStates {
         let cordoned = broker.cordoned_directories.as_deref().unwrap_or_default();
         let mut directories = broker.directories.iter();
         directories.all(|id| full.contains(id) || cordoned.contains(id))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    //! The controller's cells of `docs/operating/replica-states.md`, with one test for each row.
+
+    use ottla_base::{ErrorCode, TopicPartition};
+    use ottla_config::alter::{Change, Op};
+
+    use super::*;
+    use crate::controller::tests::{config, elr_cluster, topic};
+    use crate::controller::{
+        AlterOptions, AlterPartition, CreateTopic, DamagedReplica, ElectionKind, Heartbeat, IsrMember,
+        Outcome, Problem, Reassignment, RegisterBroker, ReplicaReport, unlimited,
+    };
+    use crate::delta::Delta;
+    use crate::image::{ConfigResource, FeatureRange, Partition};
+
+    /// Brokers 1 to 4 with two log directories each, and `min.insync.replicas=1`, at the time 0.
+    struct Cluster {
+        controller: Controller,
+        image: Image,
+    }
+
+    fn dirs(broker_id: i32) -> Vec<Uuid> {
+        let first = 1000 * u128::from(broker_id.unsigned_abs());
+        vec![Uuid::from_u128(first), Uuid::from_u128(first + 1)]
+    }
+
+    impl Cluster {
+        fn new() -> Self {
+            let (controller, image) = (Controller::new(config(), 1), elr_cluster(&[]));
+            let mut cluster = Self { controller, image };
+            for id in 1..=4 {
+                cluster.register(id, dirs(id));
+                cluster.report(id, ReplicaReport::default());
+            }
+            cluster
+        }
+
+        fn done<T>(&mut self, outcome: Outcome<T>) -> T {
+            for record in outcome.records {
+                let offset = self.image.offset + 1;
+                self.image.apply(&record, offset, &mut Delta::default()).unwrap();
+            }
+            outcome.response
+        }
+
+        fn register(&mut self, broker_id: i32, log_dirs: Vec<Uuid>) {
+            let feature = |name: &str| FeatureRange {
+                name: name.to_owned(),
+                min_supported_version: 0,
+                max_supported_version: 30,
+            };
+            let request = RegisterBroker {
+                broker_id,
+                incarnation_id: Uuid::new_v4(),
+                features: ["metadata.version", "eligible.leader.replicas.version"]
+                    .map(feature)
+                    .into(),
+                log_dirs,
+                ..RegisterBroker::default()
+            };
+            let outcome = self.controller.register_broker(&self.image, &request, 0);
+            self.done(outcome.unwrap());
+        }
+
+        fn unregister(&mut self, id: i32) -> Result<(), ErrorCode> {
+            let outcome = self.controller.unregister_broker(&self.image, id, 0);
+            self.done(outcome.map_err(|problem| problem.code)?);
+            Ok(())
+        }
+
+        fn heartbeat(&mut self, broker_id: i32, heartbeat: Heartbeat) {
+            let heartbeat = Heartbeat {
+                broker_id,
+                broker_epoch: self.image.brokers[&broker_id].epoch,
+                current_metadata_offset: self.image.offset,
+                ..heartbeat
+            };
+            let outcome = self.controller.heartbeat(&self.image, &heartbeat, 0);
+            self.done(outcome.unwrap());
+        }
+
+        fn report(&mut self, broker_id: i32, report: ReplicaReport) {
+            let heartbeat = Heartbeat {
+                report: ReplicaReport::from_bytes(&report.to_bytes().unwrap()),
+                ..Heartbeat::default()
+            };
+            self.heartbeat(broker_id, heartbeat);
+        }
+
+        fn report_full(&mut self, broker_id: i32, full_dirs: Vec<Uuid>) {
+            let report = ReplicaReport {
+                full_dirs,
+                ..ReplicaReport::default()
+            };
+            self.report(broker_id, report);
+        }
+
+        /// Reports damage in all replicas of the broker.
+        fn report_damage(&mut self, broker_id: i32) {
+            let damaged = self.image.topics.iter().map(|topic| DamagedReplica {
+                topic_id: topic.id,
+                partition: 0,
+            });
+            let report = ReplicaReport {
+                damaged: damaged.collect(),
+                ..ReplicaReport::default()
+            };
+            self.report(broker_id, report);
+        }
+
+        fn stop(&mut self, id: i32) {
+            let heartbeat = Heartbeat {
+                want_fence: true,
+                want_shut_down: true,
+                ..Heartbeat::default()
+            };
+            self.heartbeat(id, heartbeat);
+        }
+
+        fn mark(&mut self, directive: &Directive, value: Option<&str>) -> Result<(), Problem> {
+            let change = Change {
+                key: directive.to_string(),
+                op: if value.is_some() { Op::Set } else { Op::Delete },
+                value: value.map(str::to_owned),
+            };
+            let options = AlterOptions {
+                may_change_balancer: true,
+                ..AlterOptions::default()
+            };
+            let resources = [(ConfigResource::cluster_default(), vec![change])];
+            let outcome = self
+                .controller
+                .incremental_alter_configs(&self.image, &resources, &options);
+            self.done(outcome).remove(0).1
+        }
+
+        fn lock(&mut self, id: i32) -> Result<(), String> {
+            let locked = self.mark(&Directive::Maintenance(id), Some("100"));
+            locked.map_err(|problem| problem.message)
+        }
+
+        fn try_create(&mut self, topic: CreateTopic) -> Result<(), ErrorCode> {
+            let outcome = self
+                .controller
+                .create_topics(&self.image, &[topic], false, &mut unlimited);
+            self.done(outcome)
+                .remove(0)
+                .1
+                .map(drop)
+                .map_err(|problem| problem.code)
+        }
+
+        fn create(&mut self, name: &str, replicas: &[i32]) {
+            let assigned = CreateTopic {
+                assignments: vec![(0, replicas.to_vec())],
+                replication_factor: -1,
+                ..topic(name, -1)
+            };
+            self.try_create(assigned).unwrap();
+        }
+
+        /// Returns the brokers that new partitions would use as leaders, and as any replica.
+        fn placed(&mut self, factor: usize) -> [Vec<i32>; 2] {
+            let placed = self.controller.place(&self.image, 24, factor).unwrap();
+            let leaders = placed.iter().map(|replicas| replicas[0]).collect();
+            [leaders, placed.concat()].map(|mut ids| {
+                ids.sort_unstable();
+                ids.dedup();
+                ids
+            })
+        }
+
+        fn partition(&self, name: &str) -> &Partition {
+            self.image.partition(name, 0).unwrap()
+        }
+
+        fn reassign(&mut self, name: &str, replicas: &[i32]) {
+            let request = Reassignment {
+                partition: TopicPartition::new(name, 0),
+                replicas: Some(replicas.to_vec()),
+                expected: None,
+            };
+            let outcome = self.controller.alter_reassignments(&self.image, &[request], true);
+            self.done(outcome).remove(0).1.unwrap();
+        }
+
+        fn set_isr(&mut self, name: &str, isr: &[i32]) {
+            let member = |id: &i32| IsrMember {
+                broker_id: *id,
+                broker_epoch: -1,
+            };
+            let partition = self.partition(name);
+            let change = AlterPartition {
+                topic_id: self.image.topics.by_name(name).unwrap().id,
+                partition_id: 0,
+                leader_epoch: partition.leader_epoch,
+                isr: isr.iter().map(member).collect(),
+                leader_recovery: 0,
+                partition_epoch: partition.partition_epoch,
+            };
+            let leader = &self.image.brokers[&partition.leader];
+            let outcome = self
+                .controller
+                .alter_partition(&self.image, leader.id, leader.epoch, &[change]);
+            self.done(outcome.unwrap());
+        }
+    }
+
+    /// Checks that broker 2 is the last choice in elections after `impair`, but is elected if no other replica is left.
+    fn check_elections(impair: impl Fn(&mut Cluster)) {
+        let mut cluster = Cluster::new();
+        cluster.create("failover", &[1, 2, 3]);
+        cluster.create("preferred", &[3, 2]);
+        cluster.reassign("preferred", &[2, 3]);
+        impair(&mut cluster);
+        assert_eq!(cluster.controller.balance_leaders(&cluster.image).records, []);
+        let requested = cluster
+            .controller
+            .elect_leaders(&cluster.image, ElectionKind::Preferred, None);
+        let refusal = cluster.done(requested).remove(0).1.unwrap_err();
+        assert_eq!(refusal.code, ErrorCode::PreferredLeaderNotAvailable);
+        cluster.stop(1);
+        assert_eq!(cluster.partition("failover").leader, 3);
+        cluster.stop(3);
+        assert_eq!(cluster.partition("failover").leader, 2);
+    }
+
+    /// Checks that broker 2 gets new replicas after `impair` only if they need it, and leads none of them.
+    fn check_placement(impair: impl Fn(&mut Cluster)) {
+        let mut cluster = Cluster::new();
+        impair(&mut cluster);
+        assert_eq!(cluster.placed(3), [vec![1, 3, 4], vec![1, 3, 4]]);
+        assert_eq!(cluster.placed(4), [vec![1, 3, 4], vec![1, 2, 3, 4]]);
+        cluster.create("assigned", &[2, 3]);
+        assert_eq!(cluster.partition("assigned").leader, 3);
+    }
+
+    /// Checks that the replica on broker 2 cannot replace that on broker 1 after `impair`, neither for a lock nor after a hint.
+    fn check_fault(impair: impl Fn(&mut Cluster), reason: &str) {
+        let mut cluster = Cluster::new();
+        cluster.create("t", &[1, 2]);
+        impair(&mut cluster);
+        let refusal = cluster.lock(1).unwrap_err();
+        assert!(refusal.ends_with(&format!("t-0; broker 2 {reason}")), "{refusal}");
+        cluster.lock(2).unwrap();
+        let epoch = cluster.image.brokers[&1].epoch;
+        let hint = cluster.controller.suspect_broker(&cluster.image, 1, epoch);
+        cluster.done(hint.unwrap());
+        assert_eq!(cluster.partition("t").isr, [1, 2]);
+    }
+
+    #[test]
+    fn a_replica_on_a_full_disk_is_avoided() {
+        let impair = |cluster: &mut Cluster| cluster.report_full(2, dirs(2));
+        check_elections(impair);
+        check_placement(impair);
+        check_fault(impair, "has a full disk");
+    }
+
+    #[test]
+    fn a_full_disk_does_not_impair_the_other_disks_of_its_broker() {
+        let mut cluster = Cluster::new();
+        cluster.create("t", &[1, 2]);
+        let id = TopicIdPartition {
+            topic_id: cluster.image.topics.by_name("t").unwrap().id,
+            partition: 0,
+        };
+        let epoch = cluster.image.brokers[&2].epoch;
+        let assigned =
+            cluster
+                .controller
+                .assign_replicas_to_dirs(&cluster.image, 2, epoch, &[(id, dirs(2)[0])]);
+        cluster.done(assigned.unwrap());
+        cluster.report_full(2, vec![dirs(2)[0]]);
+        assert_eq!(cluster.placed(1)[0], [1, 2, 3, 4]);
+        cluster.lock(1).unwrap_err();
+        cluster.report_full(2, vec![dirs(2)[1]]);
+        cluster.lock(1).unwrap();
+    }
+
+    #[test]
+    fn a_broker_with_a_hanging_disk_is_avoided() {
+        let impair = |cluster: &mut Cluster| {
+            let report = ReplicaReport {
+                hanging_dirs: vec![dirs(2)[0]],
+                ..ReplicaReport::default()
+            };
+            cluster.report(2, report);
+        };
+        check_elections(impair);
+        check_placement(impair);
+        check_fault(impair, "has a disk that hangs");
+    }
+
+    #[test]
+    fn a_damaged_replica_is_avoided() {
+        let impair = |cluster: &mut Cluster| cluster.report_damage(2);
+        check_elections(impair);
+        check_fault(impair, "has a damaged replica");
+    }
+
+    #[test]
+    fn a_repaired_replica_counts_again() {
+        let mut cluster = Cluster::new();
+        cluster.create("t", &[1, 2]);
+        cluster.lock(1).unwrap();
+        cluster.mark(&Directive::Maintenance(1), None).unwrap();
+        cluster.report_damage(1);
+        assert_eq!(cluster.placed(1)[0], [1, 2, 3, 4]);
+        assert_eq!(cluster.controller.run_maintenance(&cluster.image, 0).records, []);
+        cluster.lock(2).unwrap_err();
+        cluster.report(1, ReplicaReport::default());
+        cluster.lock(2).unwrap();
+        assert_eq!(cluster.partition("t").leader, 1);
+    }
+
+    #[test]
+    fn a_fault_of_all_replicas_does_not_stop_the_cluster() {
+        let mut cluster = Cluster::new();
+        cluster.create("t", &[1, 2]);
+        (1..=4).for_each(|id| cluster.report_full(id, dirs(id)));
+        assert_eq!(cluster.placed(2)[0], [1, 2, 3, 4]);
+        cluster.lock(1).unwrap();
+        cluster.lock(2).unwrap_err();
+        cluster.mark(&Directive::Maintenance(1), None).unwrap();
+        cluster.report_damage(1);
+        cluster.lock(2).unwrap_err();
+        cluster.report_damage(2);
+        cluster.lock(2).unwrap();
+    }
+
+    #[test]
+    fn a_suspected_broker_is_avoided() {
+        let impair =
+            |cluster: &mut Cluster| cluster.controller.sessions.get_mut(&2).unwrap().is_suspected = true;
+        check_elections(impair);
+        check_placement(impair);
+        check_fault(impair, "does not respond");
+    }
+
+    #[test]
+    fn a_broker_in_maintenance_is_avoided() {
+        let impair = |cluster: &mut Cluster| cluster.lock(2).unwrap();
+        check_elections(impair);
+        check_placement(impair);
+        let mut cluster = Cluster::new();
+        cluster.stop(4);
+        impair(&mut cluster);
+        assert_eq!(cluster.placed(3), [vec![1, 3], vec![1, 2, 3]]);
+    }
+
+    #[test]
+    fn a_reassignment_does_not_leave_a_partition_to_a_broker_in_maintenance() {
+        let mut cluster = Cluster::new();
+        cluster.create("single", &[1]);
+        cluster.create("pair", &[1, 3]);
+        cluster.reassign("single", &[2]);
+        cluster.reassign("pair", &[2, 3]);
+        cluster.lock(2).unwrap();
+        cluster.set_isr("single", &[1, 2]);
+        cluster.set_isr("pair", &[1, 3, 2]);
+        assert_eq!(cluster.partition("single").replicas, [2, 1]);
+        assert_eq!(cluster.partition("pair").replicas, [2, 3]);
+        cluster.mark(&Directive::Maintenance(2), None).unwrap();
+        let pass = cluster.controller.run_maintenance(&cluster.image, 0);
+        cluster.done(pass);
+        assert_eq!(cluster.partition("single").replicas, [2]);
+    }
+
+    #[test]
+    fn a_broker_that_is_being_decommissioned_is_avoided() {
+        let impair = |cluster: &mut Cluster| cluster.mark(&Directive::Drain(2), Some("true")).unwrap();
+        check_elections(impair);
+        let mut cluster = Cluster::new();
+        cluster.create("t", &[1, 2]);
+        impair(&mut cluster);
+        assert_eq!(cluster.placed(3)[1], [1, 3, 4]);
+        cluster.lock(1).unwrap();
+        assert_eq!(cluster.partition("t").leader, 2);
+    }
+
+    #[test]
+    fn a_drained_broker_stays_decommissioned_until_it_has_new_disks() {
+        let mut cluster = Cluster::new();
+        cluster.mark(&Directive::Drain(2), Some("true")).unwrap();
+        // One of its disks is replaced in the second restart.
+        for log_dirs in [dirs(2), vec![dirs(2)[1], dirs(7)[0]]] {
+            cluster.stop(2);
+            cluster.unregister(2).unwrap();
+            assert!(!cluster.image.configs.has_directive(&Directive::Drain(2)));
+            cluster.register(2, log_dirs);
+            assert_eq!(
+                cluster.unregister(2),
+                Err(ErrorCode::PolicyViolation),
+                "it is starting"
+            );
+            cluster.report(2, ReplicaReport::default());
+            assert_eq!(cluster.placed(3)[1], [1, 3, 4]);
+        }
+        cluster.stop(2);
+        cluster.unregister(2).unwrap();
+        cluster.register(2, dirs(8));
+        cluster.report(2, ReplicaReport::default());
+        assert_eq!(cluster.placed(3)[1], [1, 2, 3, 4]);
+        assert!(
+            cluster
+                .image
+                .configs
+                .get(&ConfigResource::cluster_default())
+                .is_empty()
+        );
+    }
+
+    #[test]
+    fn a_broker_at_its_replica_limit_is_avoided_also_while_it_restarts() {
+        let mut cluster = Cluster::new();
+        let report = ReplicaReport {
+            replicas_max: 5,
+            ..ReplicaReport::default()
+        };
+        cluster.report(2, report);
+        let wide = |name, replication_factor| CreateTopic {
+            replication_factor,
+            ..topic(name, 24)
+        };
+        cluster.try_create(wide("avoided", 3)).unwrap();
+        assert_eq!(cluster.image.topics.replica_count(2), 0);
+        cluster.try_create(topic("fits", 20)).unwrap();
+        assert_eq!(cluster.image.topics.replica_count(2), 5);
+        assert_eq!(
+            cluster.try_create(wide("needed", 4)),
+            Err(ErrorCode::PolicyViolation)
+        );
+        cluster.stop(2);
+        assert_eq!(
+            cluster.try_create(wide("needed", 4)),
+            Err(ErrorCode::PolicyViolation)
+        );
+    }
+
+    /// The controller sees a new replica that waits for the object store only as one that has not joined the ISR.
+    #[test]
+    fn a_replica_that_waits_for_the_object_store_replaces_no_other() {
+        let mut cluster = Cluster::new();
+        cluster.create("t", &[1, 3]);
+        cluster.reassign("t", &[2, 3]);
+        cluster.stop(3);
+        cluster.lock(1).unwrap_err();
+        cluster.lock(2).unwrap();
+        cluster.stop(1);
+        let partition = cluster.partition("t");
+        assert_eq!(
+            (partition.has_leader(), &partition.replicas[..]),
+            (false, &[2, 3, 1][..])
+        );
     }
 }

@@ -334,5 +334,327 @@ fn missing_for_repair(error: ReplicaError) -> Result<PartitionResult, ReplicaErr
 }
 
 #[cfg(test)]
-#[path = "fetch_read_tests.rs"]
-mod tests;
+mod tests {
+    //! Tests of a read pass.
+
+    use std::os::unix::fs::FileExt;
+
+    use futures::FutureExt;
+    use ottla_metadata::Record;
+    use ottla_metadata::records::{PartitionChangeRecord, RegisterBrokerRecord};
+    use ottla_replica::test_node::{NODE_ID, TOPIC_ID, TestNode, batch, partition};
+    use ottla_replica::{Acks, WaitingReader};
+    use ottla_storage::AppendOrigin;
+    use ottla_wire::{PartitionKey, TopicKey};
+
+    use super::*;
+
+    /// A node with three partitions. The first is empty, the others contain one batch of ten records.
+    fn node() -> TestNode {
+        let mut node = TestNode::new(1);
+        let lone = || partition(&[NODE_ID], &[NODE_ID]);
+        node.create_topic("t", TOPIC_ID, vec![lone(), lone(), lone()]);
+        for index in [1, 2] {
+            let partition = node.partition(index);
+            partition
+                .append_blocking(batch(10), AppendOrigin::Client, Acks::All, 0)
+                .unwrap();
+        }
+        node
+    }
+
+    fn plan(node: &TestNode, max_bytes: usize, wants: &[(i32, i64, i32)]) -> ReadPlan {
+        let partitions = wants.iter().map(|(index, offset, bytes)| {
+            let (topic, index) = (TopicKey::Id(TOPIC_ID), *index);
+            FetchPartition::new(PartitionKey { topic, index }, *offset, *bytes)
+        });
+        ReadPlan {
+            partitions: Arc::new(partitions.collect()),
+            replicas: wants
+                .iter()
+                .map(|(index, ..)| Ok(node.partition(*index)))
+                .collect(),
+            reader: Reader::Consumer { location: None },
+            bound: ReadBound::HighWatermark,
+            leader_only: true,
+            max_bytes,
+        }
+    }
+
+    fn read_blocking(plan: &ReadPlan, new_batch: Option<&NewBatch>) -> FetchRead {
+        let read = plan.read(new_batch, Blocking::Allowed);
+        assert!(!read.would_block);
+        read
+    }
+
+    #[test]
+    fn bytes_are_dealt_out_in_order() {
+        let node = node();
+        let whole = batch(10).size_bytes();
+        let half = whole as i32 / 2;
+        /// Maximum response size; index, offset and limit of each partition; expected bytes of each partition.
+        type Case<'a> = (usize, &'a [(i32, i64, i32)], &'a [usize]);
+        let cases: &[Case<'_>] = &[
+            (
+                1 << 20,
+                &[(0, 0, 1 << 20), (1, 0, 1 << 20), (2, 0, 1 << 20)],
+                &[0, whole, whole],
+            ),
+            // The first partition with data returns a complete batch. After it, the limits apply.
+            (1, &[(0, 0, 1), (1, 0, 1), (2, 0, 1)], &[0, whole, 0]),
+            (1 << 20, &[(1, 0, half), (2, 0, half)], &[whole, 0]),
+            (whole + 10, &[(1, 0, 1 << 20), (2, 0, 1 << 20)], &[whole, 0]),
+            (2 * whole, &[(2, 5, 1 << 20), (1, 9, 1 << 20)], &[whole, whole]),
+            (1 << 20, &[(2, 10, 1 << 20), (1, 10, 1 << 20)], &[0, 0]),
+        ];
+        for (max_bytes, wants, expected) in cases {
+            let read = read_blocking(&plan(&node, *max_bytes, wants), None);
+            let bytes: Vec<_> = read
+                .partitions
+                .iter()
+                .map(|result| result.read.records_bytes())
+                .collect();
+            assert_eq!(&bytes, expected, "{max_bytes} {wants:?}");
+            assert_eq!(read.bytes, expected.iter().sum::<usize>());
+            assert!(!read.must_respond);
+        }
+    }
+
+    #[test]
+    fn a_read_that_must_not_block_reports_that_a_file_is_not_open() {
+        let node = node();
+        let plan = plan(&node, 1 << 20, &[(1, 0, 1 << 20), (2, 0, 1 << 20)]);
+        let expected = 2 * batch(10).size_bytes();
+        node.partition(2).log().release();
+        assert!(plan.read(None, Blocking::Forbidden).would_block);
+        for blocking in [Blocking::Allowed, Blocking::Forbidden] {
+            let read = plan.read(None, blocking);
+            assert!(!read.would_block);
+            assert_eq!((read.bytes, read.must_respond), (expected, false));
+        }
+    }
+
+    #[test]
+    fn errors_are_returned_immediately_with_other_partitions() {
+        let mut node = node();
+        node.change(PartitionChangeRecord {
+            leader: 2,
+            ..PartitionChangeRecord::default()
+        });
+        let plan = plan(&node, 1 << 20, &[(0, 0, 100), (1, 11, 100), (2, 0, 1 << 20)]);
+        let read = read_blocking(&plan, None);
+        let errors: Vec<_> = read.partitions.iter().map(|partition| partition.error).collect();
+        assert_eq!(
+            errors,
+            [
+                ErrorCode::NotLeaderOrFollower,
+                ErrorCode::OffsetOutOfRange,
+                ErrorCode::None
+            ]
+        );
+        assert!(read.must_respond && read.bytes > 0);
+        assert_eq!(read.partitions[1].read.high_watermark, -1);
+        assert_eq!(read.partitions[2].read.high_watermark, 10);
+    }
+
+    #[test]
+    fn a_repair_learns_where_the_damage_and_the_log_end() {
+        let node = node();
+        let led = node.partition(0);
+        for _ in 0..3 {
+            led.append_blocking(batch(10), AppendOrigin::Client, Acks::All, 0)
+                .unwrap();
+        }
+        assert!(node.damage_log(1, batch(10).size_bytes() as u64 + 30));
+        let plan = ReadPlan {
+            reader: Reader::Repair,
+            bound: ReadBound::LogEnd,
+            ..plan(&node, 1 << 20, &[(0, 10, 1 << 20), (1, 11, 1 << 20)])
+        };
+        let results = read_blocking(&plan, None).partitions.into_iter();
+        let found: Vec<_> = results
+            .map(|result| (result.error, result.read.log_start_offset))
+            .collect();
+        assert_eq!(
+            found,
+            [
+                (ErrorCode::CorruptMessage, 20),
+                (ErrorCode::OffsetOutOfRange, i64::MAX)
+            ]
+        );
+    }
+
+    #[test]
+    fn a_throttled_follower_gets_nothing_for_now_unless_it_is_in_sync() {
+        let mut node = TestNode::new(1);
+        let led = partition(&[NODE_ID, 2, 3], &[NODE_ID, 2]);
+        node.create_topic("t", TOPIC_ID, vec![led]);
+        node.set_config("t", "leader.replication.throttled.replicas", "0:1");
+        node.set_broker_config("leader.replication.throttled.rate", "100");
+        let appended = node
+            .partition(0)
+            .append_blocking(batch(10), AppendOrigin::Client, Acks::Leader, 0);
+        appended.unwrap();
+        let read = |replica_id| {
+            let plan = ReadPlan {
+                reader: Reader::Follower {
+                    replica_id,
+                    broker_epoch: -1,
+                },
+                bound: ReadBound::LogEnd,
+                ..plan(&node, 1 << 20, &[(0, 0, 1 << 20)])
+            };
+            let read = read_blocking(&plan, None);
+            plan.record_metrics(&read);
+            assert!(!read.must_respond);
+            read.bytes > 0
+        };
+        assert!(read(3), "before anything has been sent");
+        assert!(!read(3));
+        assert!(read(2));
+    }
+
+    /// A leader of two partitions with ten uncommitted records each. Its follower is broker 2 with broker epoch 200.
+    fn leader() -> TestNode {
+        let mut node = TestNode::new(1);
+        node.apply(&[Record::RegisterBroker(RegisterBrokerRecord {
+            broker_id: 2,
+            broker_epoch: 200,
+            fenced: false,
+            ..RegisterBrokerRecord::default()
+        })]);
+        let led = || partition(&[NODE_ID, 2], &[NODE_ID, 2]);
+        node.create_topic("t", TOPIC_ID, vec![led(), led()]);
+        for index in [0, 1] {
+            let partition = node.partition(index);
+            partition
+                .append_blocking(batch(10), AppendOrigin::Client, Acks::Leader, 0)
+                .unwrap();
+        }
+        node
+    }
+
+    fn follower_plan(
+        node: &TestNode,
+        replica_id: i32,
+        broker_epoch: i64,
+        wants: &[(i32, i64, i32)],
+    ) -> ReadPlan {
+        ReadPlan {
+            reader: Reader::Follower {
+                replica_id,
+                broker_epoch,
+            },
+            bound: ReadBound::LogEnd,
+            ..plan(node, 1 << 20, wants)
+        }
+    }
+
+    #[test]
+    fn progress_is_recorded_by_its_own_step_and_not_by_a_read() {
+        let node = leader();
+        let plan = follower_plan(&node, 2, 200, &[(0, 10, 1 << 20)]);
+        let mut read = read_blocking(&plan, None);
+        assert_eq!(node.partition(0).log().high_watermark(), 0);
+        plan.record_follower_progress(&mut read, [0]);
+        assert_eq!(node.partition(0).log().high_watermark(), 10);
+        assert_eq!(read.partitions[0].read.high_watermark, 0);
+        assert_eq!(read_blocking(&plan, None).partitions[0].read.high_watermark, 10);
+    }
+
+    #[test]
+    fn an_invalid_fetch_records_no_progress() {
+        let node = leader();
+        // Replica id, broker epoch, current leader epoch, last fetched epoch, fetch offset, and the expected error.
+        for case in [
+            (2, 200, 4, 5, 10, ErrorCode::FencedLeaderEpoch),
+            (2, 200, 6, 5, 10, ErrorCode::UnknownLeaderEpoch),
+            (2, 200, 5, -1, 11, ErrorCode::OffsetOutOfRange),
+            (3, 200, 5, 5, 10, ErrorCode::UnknownLeaderEpoch),
+            (2, 199, 5, 5, 5, ErrorCode::NotLeaderOrFollower),
+            // The follower's log diverges.
+            (2, 200, 5, 5, 11, ErrorCode::None),
+        ] {
+            let (replica_id, broker_epoch, leader_epoch, last_fetched_epoch, offset, error) = case;
+            let mut plan = follower_plan(&node, replica_id, broker_epoch, &[(0, offset, 1 << 20)]);
+            let partition = &mut Arc::make_mut(&mut plan.partitions)[0];
+            partition.current_leader_epoch = leader_epoch;
+            partition.last_fetched_epoch = last_fetched_epoch;
+            let mut read = read_blocking(&plan, None);
+            plan.record_follower_progress(&mut read, [0]);
+            assert_eq!(
+                (read.partitions[0].error, read.bytes, read.must_respond),
+                (error, 0, true),
+                "{case:?}"
+            );
+            assert_eq!(node.partition(0).log().high_watermark(), 0, "{case:?}");
+        }
+    }
+
+    #[test]
+    fn a_cold_partition_delays_only_its_own_progress() {
+        let node = leader();
+        let high_watermarks = || [0, 1].map(|index| node.partition(index).log().high_watermark());
+        let second = node
+            .partition(0)
+            .append_blocking(batch(10), AppendOrigin::Client, Acks::Leader, 0);
+        second.unwrap();
+        node.partition(0).log().release();
+        let plan = follower_plan(&node, 2, 200, &[(0, 10, 1 << 20), (1, 10, 1 << 20)]);
+        let mut first = plan.read(None, Blocking::Forbidden);
+        plan.record_follower_progress(&mut first, 0..2);
+        assert!(first.would_block);
+        assert_eq!(high_watermarks(), [0, 10]);
+        assert_eq!(first.unaccepted(), [0]);
+        plan.record_follower_progress(&mut read_blocking(&plan, None), first.unaccepted());
+        assert_eq!(high_watermarks(), [10, 10]);
+    }
+
+    #[test]
+    fn new_batches_are_sent_from_memory_if_nothing_else_is_requested() {
+        let mut node = node();
+        let (led, reader) = (node.partition(0), WaitingReader::new(ReadBound::HighWatermark));
+        let _registration = led.register_reader(&reader);
+        let append = |records| {
+            let appended = led.append_blocking(batch(records), AppendOrigin::Client, Acks::All, 0);
+            appended.unwrap();
+            reader.woken().now_or_never().flatten().unwrap()
+        };
+        let read = |node: &TestNode, index, offset, max_bytes, new: &NewBatch| {
+            let read = read_blocking(&plan(node, 1 << 20, &[(index, offset, max_bytes)]), Some(new));
+            let [partition] = <[_; 1]>::try_from(read.partitions).unwrap();
+            partition.read
+        };
+        let first = append(4);
+        let second = append(3);
+        let sent = read(&node, 0, 4, 1 << 20, &second);
+        let (slice, in_memory) = (sent.slice.unwrap(), sent.new_batch.unwrap());
+        let mut in_file = vec![0; slice.len];
+        slice.file.read_exact_at(&mut in_file, slice.position).unwrap();
+        assert_eq!(in_file, [&in_memory.header_bytes()[..], &in_memory.body].concat());
+        assert_eq!(read(&node, 0, 0, 1, &first).new_batch, Some(first.batch));
+        // The new batch is not used: the log contains more than this batch, or the batch belongs to another partition.
+        assert!(read(&node, 0, 0, 1 << 20, &second).new_batch.is_none());
+        assert!(read(&node, 1, 4, 1 << 20, &second).new_batch.is_none());
+        // In a new leader epoch, the batch in memory is not used either, because another leader may have truncated it
+        // in the meantime.
+        node.change(PartitionChangeRecord {
+            leader: NODE_ID,
+            ..PartitionChangeRecord::default()
+        });
+        assert!(led.leader_epoch() > second.batch.header.leader_epoch);
+        assert!(read(&node, 0, 4, 1 << 20, &second).new_batch.is_none());
+    }
+
+    #[test]
+    fn readers_of_committed_data_get_the_list_of_aborted_transactions() {
+        let node = node();
+        let mut committed = plan(&node, 1 << 20, &[(1, 0, 1 << 20)]);
+        assert_eq!(read_blocking(&committed, None).partitions[0].read.aborted, None);
+        committed.bound = ReadBound::LastStable;
+        assert_eq!(
+            read_blocking(&committed, None).partitions[0].read.aborted,
+            Some(vec![])
+        );
+    }
+}

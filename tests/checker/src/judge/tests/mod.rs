@@ -9,7 +9,7 @@ use proptest::prelude::*;
 use super::{Rule, judge};
 use crate::history::History;
 
-const CASES: &str = include_str!("cases.txt");
+const CASES: &str = include_str!("../cases.txt");
 
 struct Case<'t> {
     name: &'t str,
